@@ -52,7 +52,7 @@ pub enum Error {
     /// The files in this directory cannot be put back, for this reason.
     #[error("cannot put back {}: {}", .0.display(), .1)]
     CannotUndo(PathBuf, &'static str),
-    /// A member holds the lock on this WAL segment.
+    /// A member holds the lock on this WAL segment or database.
     #[error("another process has locked {}; stop the member first", .0.display())]
     Running(PathBuf),
     /// The member with this ID has committed its own removal.

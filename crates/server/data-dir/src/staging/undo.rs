@@ -1,9 +1,10 @@
 //! The undo of a replacement. It is another replacement, by a copy of the kept files, so it deletes
 //! and overwrites no data.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use disk::Fs;
+use disk::{Fs, LockKind, OpenOptions};
 
 use super::{Kept, Replacement, volumes};
 use crate::paths::resolve;
@@ -47,9 +48,31 @@ impl Undo {
     pub fn run(&self, fs: &dyn Fs) -> Result<Vec<PathBuf>, Error> {
         self.live.require_volumes()?;
         self.check(fs)?;
+        self.ensure_stopped(fs)?;
         let replacement = Replacement::begin(fs, &self.live, Kept::Undone)?;
         volumes::copy_data(fs, &self.kept, replacement.staged())?;
         replacement.finish()
+    }
+
+    /// Detects a member by the lock on its database, because its WAL may be in an unknown place.
+    fn ensure_stopped(&self, fs: &dyn Fs) -> Result<(), Error> {
+        let path = self.live.db();
+        let file = fs.open(&path, OpenOptions::write());
+        match file.and_then(|file| file.try_lock(LockKind::FlockExclusive)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(Error::Running(path)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether a volume that the replacement did not see has the only WAL or database.
+    fn has_new_volume(&self, fs: &dyn Fs) -> bool {
+        let Self { live, kept } = self;
+        let attached = live.attached_dirs();
+        let is_new = |live: &Path, kept: &Path| attached.contains(&live) && !kept.is_symlink();
+        let has_new_link = live.linked_db().is_some() && !kept.db().is_symlink();
+        let has_new_database = has_new_link || is_new(&live.snap, &kept.snap);
+        (is_new(&live.wal, &kept.wal) && !kept.has_log(fs))
+            || (has_new_database && !kept.has_database(fs))
     }
 
     /// The files from before a recovery may be damaged, or lack either the WAL or the database.
@@ -64,6 +87,16 @@ impl Undo {
         }
         if !kept.has_log(fs) && !kept.has_database(fs) {
             return refuse("it has neither a WAL nor a database");
+        }
+        if !live.member.is_dir() {
+            return refuse(
+                "no member directory is beside it; use the path in the report's Undo line",
+            );
+        }
+        if self.has_new_volume(fs) {
+            return refuse(
+                "a volume has been linked or mounted since the recovery; detach it during the undo",
+            );
         }
         let had_log = live.has_separate_wal() || Kept::V2.names(&live.member, &kept.member);
         if had_log && !live.has_log(fs) {

@@ -87,3 +87,31 @@ fn a_missing_volume_keeps_its_link_and_a_lost_wal_can_be_undone() {
         ""
     );
 }
+
+#[test]
+fn an_undo_spares_a_running_member_another_directory_and_a_returned_volume() {
+    let backup = survivor();
+    sh(&backup, "rm data/member/wal");
+    let peer = "--initial-advertise-peer-urls=http://127.0.0.1:1";
+    plan(&backup, &["data", "--apply", "--name=new", peer]);
+    let refusal = |dir: &str| {
+        let kept = format!("{dir}/member.before-recovery");
+        let output = backup.etcdutl().run(["recover", "--undo", &kept]);
+        assert_ne!(output.code, 0);
+        output.err()
+    };
+    let database = std::fs::File::open(backup.path("data/member/snap/db")).unwrap();
+    database.lock().unwrap();
+    assert!(refusal("data").contains("snap/db"));
+    database.unlock().unwrap();
+    sh(
+        &backup,
+        "mkdir other && cp -a data/member.before-recovery other",
+    );
+    assert!(refusal("other").contains("no member directory"));
+    sh(
+        &backup,
+        "rm -r data/member/wal && ln -s ../../volume data/member/wal",
+    );
+    assert!(refusal("data").contains("linked or mounted since"));
+}
