@@ -262,6 +262,11 @@ allow_a_linked_state_directory() {
   ln -s '100% data' /srv/data
   run_script postinst configure 0.0.1
   ! hash systemd-escape || grep '^Wants=.*srv-100\\x25\\x20data.mount' $adjustments
+  printf '#!/bin/sh\nmount /srv/data\n' >open-volume
+  echo ExecStartPre=+/test/open-volume >$drop_ins/case.conf
+  run_script postinst configure 0.0.1
+  ! grep -s ^Wants= $adjustments || exit 1
+  rm $drop_ins/case.conf
   # The link can move to another volume.
   ! grep -s Requires $adjustments || exit 1
   rm /srv/data
@@ -326,6 +331,21 @@ block_only_the_packaged_program_behind_a_wrapper() {
   grep ^InaccessiblePaths= $block
   ! unshare --mount true || { ! grep ^ExecStartPre $block && [ -e enabled ]; } || exit 1
   rm $block $drop_ins/case.conf
+}
+
+take_no_bound_directory_for_a_new_member() {
+  echo ETCD_DATA_DIR=/srv/unused >/etc/default/etcd
+  echo BindPaths=/srv/data:/srv/unused >$drop_ins/case.conf
+  reconfigure
+  rm $block $drop_ins/case.conf
+}
+
+lift_a_block_that_a_running_member_has_passed() {
+  echo 0::/system.slice/etcd.service >cgroup
+  mount --bind cgroup "/proc/$(cat pid)/cgroup"
+  echo '[Service]' >$block
+  run_script postinst configure 0.0.1
+  expect_member stele
 }
 
 give_stop_hooks_their_time() {
@@ -439,12 +459,14 @@ keep_an_edited_unit_and_resume_its_server
 replace_and_purge_in_one_step
 obey_the_policy_and_never_wait_for_a_quorum
 start_again_after_an_aborted_removal
+lift_a_block_that_a_running_member_has_passed
 manage_only_a_service_that_runs_the_packaged_program
 find_the_data_through_all_settings
 allow_a_linked_state_directory
 set_the_release_whatever_a_wrapper_seems_to_run
 expand_the_names_of_environment_files
 block_only_the_packaged_program_behind_a_wrapper
+take_no_bound_directory_for_a_new_member
 give_stop_hooks_their_time
 check_the_volume_after_the_steps_of_the_administrator
 leave_the_directory_of_another_etcd_alone
