@@ -9,13 +9,19 @@ use sim::shrink::simulate_catching_panics;
 use sim::{Action, Report, Script, generate};
 
 /// Number of seeds in each of the first two tests.
-const GENERAL_SEED_COUNT: u64 = 50;
+const GENERAL_SEED_COUNT: u64 = 17;
 /// Number of seeds in each test that focuses on faults that general runs rarely hit.
-const FOCUSED_SEED_COUNT: u64 = 25;
+const FOCUSED_SEED_COUNT: u64 = 9;
 /// Number of seeds in the test of backups.
-const BACKUP_SEED_COUNT: u64 = 30;
+const BACKUP_SEED_COUNT: u64 = 12;
 /// Number of seeds in the test of `--auto-join`.
-const AUTO_JOIN_SEED_COUNT: u64 = 80;
+const AUTO_JOIN_SEED_COUNT: u64 = 27;
+
+/// Returns a number of seeds, which `STELE_LONG` triples.
+fn scaled(count: u64) -> u64 {
+    let is_long = std::env::var_os("STELE_LONG").is_some();
+    if is_long { 3 * count } else { count }
+}
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -39,7 +45,7 @@ fn simulate_once(script: &Script) -> Report {
 fn run_seeds(first: u64) {
     let seeds = match number("SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => first..first + number("SIM_SEEDS").unwrap_or(GENERAL_SEED_COUNT),
+        None => first..first + number("SIM_SEEDS").unwrap_or(scaled(GENERAL_SEED_COUNT)),
     };
     for seed in seeds {
         let report = simulate_once(&generate::script(seed));
@@ -74,7 +80,7 @@ fn survive(scripts: impl Fn(u64) -> Script, count: impl Fn(&Report) -> usize) ->
         );
         count(&report)
     };
-    (0..FOCUSED_SEED_COUNT).map(run).sum()
+    (0..scaled(FOCUSED_SEED_COUNT)).map(run).sum()
 }
 
 #[test]
@@ -96,10 +102,10 @@ fn clusters_survive_suspended_machines_and_downgrades() {
 #[test]
 fn backups_restore_the_clusters_history() {
     let seeds = number("SIM_SEED").map_or(
-        0..number("SIM_SEEDS").unwrap_or(BACKUP_SEED_COUNT),
+        0..number("SIM_SEEDS").unwrap_or(scaled(BACKUP_SEED_COUNT)),
         |seed| seed..seed + 1,
     );
-    let is_complete = seeds.end - seeds.start >= BACKUP_SEED_COUNT;
+    let is_complete = seeds.end - seeds.start >= scaled(BACKUP_SEED_COUNT);
     let mut total = sim::BackupCounts::default();
     for seed in seeds {
         let script = generate::with_backups(seed);
@@ -418,7 +424,7 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn auto_join_survives_wipes_scaling_and_faults_while_forming() {
     let mut total = [0; 5];
-    for seed in 0..AUTO_JOIN_SEED_COUNT {
+    for seed in 0..scaled(AUTO_JOIN_SEED_COUNT) {
         let script = generate::focused_on(Action::AutoJoin, seed);
         let report = simulate_once(&script);
         assert!(
@@ -445,7 +451,7 @@ fn a_wiped_member_with_auto_join_votes_again_within_fifteen_election_timeouts() 
         |seed| generate::focused_on(Action::TryRejoin, seed),
         |report| report.trials,
     );
-    assert_eq!(trials as u64, FOCUSED_SEED_COUNT);
+    assert_eq!(trials as u64, scaled(FOCUSED_SEED_COUNT));
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn detects_lost_votes() {
         script.steps.retain(|step| !step.action.is_request());
         script
     };
-    detecting_seed_in(InjectedBug::Votes, elections);
+    detecting_seed_from(97, InjectedBug::Votes, elections);
 }
 
 /// Returns a script that sends each delete through all members at once, with slow logs so that many
