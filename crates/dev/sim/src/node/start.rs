@@ -40,6 +40,8 @@ pub(super) const MAX_APPLYING_ENTRIES: usize = 12;
 /// Upper bound on the in-memory log: four times the catch-up window for followers, plus unwritten
 /// entries.
 pub(super) const MAX_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
+/// The size of the largest value that a script puts.
+pub(super) const MAX_VALUE_BYTES: usize = 4000;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const CATCHUP_BYTES: usize = 16 * 1024;
 
