@@ -52,7 +52,7 @@ pub fn scenario(seed: u64) -> Scenario {
     }
     draw.streams(&mut scenario);
     draw.maintenance(&mut scenario);
-    if theme != Theme::DistantMembers {
+    if theme == Theme::None || (theme == Theme::NearQuota && draw.chance(40)) {
         draw.faults(&mut scenario);
     }
     if theme == Theme::DistantMembers || draw.chance(30) {
@@ -172,8 +172,9 @@ impl Draw {
 
     /// Draws a preload that takes 55 to 80% of the quota. Some records are just above half a page.
     fn data_near_quota(&mut self, it: &mut Scenario) {
-        let large = self.between(2e4, 2e5);
-        let bytes = self.pick(&[2100.0, large, large, large]);
+        // etcd compacts 1,000 records at a time. With fewer in all, it often fills its quota too.
+        let large = self.between(1e4, 3e4);
+        let bytes = self.pick(&[2100.0, large, large, large, large, 6.0 * large]);
         let neighbor_bytes = self.pick(&[30, 300, 300, 2100]);
         // Each key's records waste about a page.
         let stored = bytes + 2.0 * f64::from(neighbor_bytes) + 4096.0;
@@ -185,6 +186,11 @@ impl Draw {
         };
         it.quota_mib = (total / self.between(0.55, 0.8) / MIB) as u32;
         it.puts_per_s = 5.0;
+        // The batches of a compaction grow with the time of a sync.
+        if self.chance(70) {
+            let millis = self.between(16.0, 100.0) as u32;
+            it.sync_ms.values_mut().for_each(|own| *own = millis);
+        }
         if self.chance(40) {
             it.writers.push(Writer {
                 per_s: rounded(1e5 / bytes).min(MAX_PUTS_PER_S / it.initial_members() as f64),
@@ -501,6 +507,24 @@ mod tests {
             let percent = 100 * sample.iter().filter(|it| has(it)).count() / sample.len();
             assert!((3..=85).contains(&percent), "{name}: {percent}%");
         }
+    }
+
+    #[test]
+    fn some_scenarios_compact_many_mixed_records_on_slow_disks_without_a_fault() {
+        let is_such = |it: &Scenario| {
+            let is_mixed =
+                (1..1000).contains(&it.preload.neighbor_bytes) && it.preload.bytes > 8000;
+            let is_slow = it.sync_ms[&0] >= 16;
+            let compacts = it.compaction.is_some() && it.preload.keys > 1000;
+            is_mixed && is_slow && compacts && it.faults.is_empty()
+        };
+        let names: Vec<_> = sample()
+            .into_iter()
+            .filter(is_such)
+            .map(|it| it.name)
+            .collect();
+        println!("{names:?}");
+        assert!(names.len() >= 20);
     }
 
     #[test]
