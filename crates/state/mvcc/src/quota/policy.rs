@@ -153,7 +153,8 @@ impl Usage {
         let file = &self.file;
         let share_above = |taken| self.step().max(self.quota.saturating_sub(taken) / 2);
         let max_growth = share_above(file.size.midpoint(self.quota));
-        let max_allocated = share_above(file.in_use.max(self.ceiling(self.baseline().in_use)));
+        let for_writes = self.ceiling(file.in_use.min(self.baseline().in_use));
+        let max_allocated = share_above(file.in_use.max(for_writes));
         let growth = file.room.growth(demand);
         let allocated = demand.pages * file.room.page_size;
         let is_too_large = growth > max_growth || allocated > max_allocated;
