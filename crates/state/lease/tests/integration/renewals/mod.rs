@@ -159,7 +159,6 @@ fn checkpoints_shorten_no_renewed_lease() {
     for cluster in [fast(), strict()] {
         let rules = Rules {
             checkpoints: true,
-            renewals: one_or_two(),
             ..cluster
         };
         assert_eq!(check(rules), None);
@@ -179,7 +178,6 @@ fn model_finds_the_fault_without_each_safeguard() {
     };
     let checkpoints = Rules {
         checkpoints: true,
-        renewals: one_or_two(),
         ..fast()
     };
     for (omission, mut rules, property) in [
@@ -189,7 +187,6 @@ fn model_finds_the_fault_without_each_safeguard() {
         (Omission::WaitForCheckpoint, checkpoints, LASTS),
         (Omission::Expiry, fast(), ENDS),
     ] {
-        rules.renewals = 1;
         rules.omission = Some(omission);
         assert_eq!(check(rules), Some(property));
     }
