@@ -184,7 +184,7 @@ impl Draw {
             bytes: bytes as u32,
             neighbor_bytes,
         };
-        it.quota_mib = (total / self.between(0.55, 0.8) / MIB) as u32;
+        it.quota_mib = (total / self.between(0.68, 0.9) / MIB) as u32;
         it.puts_per_s = 5.0;
         // The batches of a compaction grow with the time of a sync.
         if self.chance(70) {

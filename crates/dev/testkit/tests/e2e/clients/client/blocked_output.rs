@@ -53,7 +53,7 @@ impl Blocked {
         let lines = BufReader::new(&self.output).lines().map_while(Result::ok);
         let value = |line: String| line.strip_prefix(quote)?.strip_suffix(quote)?.parse().ok();
         let values: Vec<usize> = lines.filter_map(value).take(LAST + 1).collect();
-        assert_eq!(values, Vec::from_iter(0..=LAST));
+        assert_eq!(values, (0..=LAST).collect::<Vec<_>>());
     }
 
     fn exit_code(&mut self) -> i32 {
