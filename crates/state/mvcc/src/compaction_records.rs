@@ -16,7 +16,7 @@ use crate::compaction_batch::Batch;
 use crate::compaction_pass::{Swept, now};
 use crate::hash::Hasher;
 use crate::image::MAX_MAPPED_BYTES;
-use crate::quota::{Baseline, BatchDecision};
+use crate::quota::{Baseline, BatchDecision, POLL_INTERVAL};
 use crate::revision::{REVISION_LEN, RevisionKey};
 use crate::{Error, Revision, Store};
 
@@ -278,8 +278,15 @@ impl Deleter<'_> {
         let mut wanted = rest.len();
         loop {
             let began = now();
-            let _no_rewrite = self.wait_for_defragmentation();
-            let count = self.fitting_part(&rest.as_slice()[..wanted]).len();
+            let no_rewrite = self.wait_for_defragmentation();
+            let Some(count) = self.fitting_count(&rest.as_slice()[..wanted]) else {
+                drop(no_rewrite);
+                if !self.store.compaction.pause(POLL_INTERVAL) {
+                    return Ok(false);
+                }
+                self.backend.reclaim();
+                continue;
+            };
             let is_last = count == rest.len();
             self.commit_part(rest.by_ref().take(count), complete && is_last)?;
             if let Some(observer) = &self.store.config.observer {
@@ -304,10 +311,11 @@ impl Deleter<'_> {
         })
     }
 
-    /// Returns as many of the first `keys` as the quota lets one commit delete, but at least one.
-    fn fitting_part<'k>(&self, mut keys: &'k [Bytes]) -> &'k [Bytes] {
+    /// Returns how many of the first `keys` the quota lets one commit delete, which is at least one, or
+    /// `None` if the commit must wait.
+    fn fitting_count(&self, mut keys: &[Bytes]) -> Option<usize> {
         let Some(usage) = self.store.usage(&self.backend) else {
-            return keys;
+            return Some(keys.len());
         };
         // After an error, the commit meets the same damage and reports it.
         while let Ok(demand) = self.backend.demand_of_deletions(keys) {
@@ -317,10 +325,11 @@ impl Deleter<'_> {
                     self.store.release_all_views();
                     break;
                 }
+                BatchDecision::AwaitScans => return None,
                 BatchDecision::Split => keys = &keys[..keys.len() * 2 / 3],
             }
         }
-        keys
+        Some(keys.len())
     }
 
     fn commit_part(&self, keys: impl Iterator<Item = Bytes>, complete: bool) -> Result<(), Error> {

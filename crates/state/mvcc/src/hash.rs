@@ -220,6 +220,7 @@ impl Hashes<'_> {
         let records = self.0.pins.pin(compacted.min(at));
         let index = self.0.pins.pin(at);
         drop(state);
+        let _scan = std::sync::Arc::clone(&self.0.scans);
         let view = values.view().with_checked_reads();
         drop(records);
         if self.0.is_replaced(&values, epoch) {

@@ -129,9 +129,9 @@ impl Maintenance for Member {
     }
 
     async fn hash(&self) -> Result<u32, api::Error> {
-        let backend = Arc::clone(&self.backend);
+        let maintenance = self.maintenance.clone();
         self.runtime
-            .blocking("hash", move || backend.hash())
+            .blocking("hash", move || maintenance.hash_database())
             .await?
             .map_err(|e| unknown(&e))
     }
