@@ -12,6 +12,7 @@ use crate::frame;
 use crate::locations::Location;
 use crate::observe::Observer;
 use crate::pipeline::reserve_after;
+use crate::zero_fill::ZeroFill;
 use crate::{Error, Options};
 
 /// The buffer is written to the file once it reaches this size.
@@ -39,6 +40,7 @@ pub(crate) struct Appender {
     synced: u64,
     /// A write beyond this offset first renews the reserve of a growing segment.
     renew_reserve_at: u64,
+    zero_fill: ZeroFill,
     segment_size: u64,
     crc: u32,
     observer: Arc<dyn Observer>,
@@ -64,6 +66,7 @@ impl Appender {
             written: offset,
             synced: offset,
             renew_reserve_at: offset,
+            zero_fill: ZeroFill::new(offset),
             segment_size: options.segment_size,
             crc,
             observer: Arc::clone(&options.observer),
@@ -84,6 +87,7 @@ impl Appender {
         self.written = 0;
         self.synced = 0;
         self.renew_reserve_at = 0;
+        self.zero_fill = ZeroFill::new(0);
     }
 
     /// Returns the length of the segment, including buffered records.
@@ -175,6 +179,8 @@ impl Appender {
 
     fn sync_data(&mut self) -> Result<(), Error> {
         let start = Instant::now();
+        self.zero_fill
+            .before_sync(self.file.as_ref(), self.written, self.segment_size);
         self.file
             .sync_data()
             .inspect_err(|_| self.truncate_unsynced())

@@ -36,6 +36,7 @@ mod replay;
 mod scan;
 pub mod snap;
 mod wal;
+mod zero_fill;
 
 pub use api::walpb::Snapshot as WalSnapshot;
 pub use error::Error;

@@ -124,6 +124,9 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn allocate_from(&self, _start: u64, len: u64) -> io::Result<()> {
         self.allocate(len)
     }
+    /// Returns whether the file system is known to keep a written block in its place when it is
+    /// written again. A copy-on-write file system needs new space instead.
+    fn overwrites_in_place(&self) -> bool;
     /// Acquires the lock without blocking. Fails with [`io::ErrorKind::WouldBlock`] if it is
     /// already held.
     fn try_lock(&self, kind: LockKind) -> io::Result<()>;

@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{CWD, FallocateFlags, FlockOperation, RenameFlags, renameat_with};
+use rustix::fs::{CWD, FallocateFlags, FlockOperation, FsWord, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use crate::{DirEntry, File, FileId, Fs, LockKind, Map, OpenOptions, ext4, unlinked};
@@ -170,6 +170,12 @@ impl File for RealFile {
             self.set_len(len)?;
         }
         Ok(())
+    }
+
+    fn overwrites_in_place(&self) -> bool {
+        const EXT4: FsWord = 0xEF53;
+        const XFS: FsWord = 0x5846_5342;
+        rustix::fs::fstatfs(&**self.0).is_ok_and(|stats| matches!(stats.f_type, EXT4 | XFS))
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<()> {

@@ -448,6 +448,10 @@ impl File for CachedFile {
         self.resize(OpKind::Allocate, len, true)
     }
 
+    fn overwrites_in_place(&self) -> bool {
+        true
+    }
+
     fn try_lock(&self, kind: LockKind) -> io::Result<()> {
         self.shared.lock().hit(OpKind::Lock)?;
         self.file.try_lock(kind)

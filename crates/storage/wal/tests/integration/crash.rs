@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use disk::testing::RecordingFs;
 use disk::{Fs, OpenOptions, RealFs};
-use wal::{Preallocation, Wal, WalSnapshot};
+use wal::{Options, Preallocation, Wal, WalSnapshot};
 
 use crate::common::{self, Driver, METADATA, Model, WalOp, open, small_segments};
 
@@ -102,24 +102,18 @@ fn check(image: &std::path::Path, steps: &[common::Step], durable: usize, contex
     assert!(whole.matches(&again), "{context}, second start");
 }
 
-fn check_crash_images(preallocation: Preallocation, every: usize) {
+fn check_crash_images(options: Options, script: Vec<WalOp>, every: usize) {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("wal");
-    let wal = Wal::create(
-        Arc::new(fs.clone()),
-        &dir,
-        METADATA,
-        small_segments(preallocation),
-    )
-    .unwrap();
+    let wal = Wal::create(Arc::new(fs.clone()), &dir, METADATA, options).unwrap();
     let created = fs.op_count();
     let mut driver = Driver::new(wal);
     let mut acknowledged = vec![Acknowledged {
         ops: created,
         durable: 0,
     }];
-    for call in script() {
+    for call in script {
         driver.op(&call).unwrap();
         acknowledged.push(Acknowledged {
             ops: fs.op_count(),
@@ -167,12 +161,27 @@ fn check_crash_images(preallocation: Preallocation, every: usize) {
 
 #[test]
 fn crash_preserves_synced_records() {
-    check_crash_images(Preallocation::OnDemand, 1);
+    check_crash_images(small_segments(Preallocation::OnDemand), script(), 1);
 }
 
 #[test]
 fn crash_preserves_synced_records_with_background_preallocation() {
-    check_crash_images(Preallocation::Background, 2);
+    check_crash_images(small_segments(Preallocation::Background), script(), 2);
+}
+
+/// Each of the two segments gets enough small syncs to be filled with zeros up to its end.
+#[test]
+fn crash_preserves_synced_records_beside_a_zero_fill() {
+    let options = Options {
+        segment_size: 30_000,
+        ..Options::for_tools()
+    };
+    let save = |_| WalOp::Save {
+        back: 0,
+        lens: vec![1100],
+        new_term: false,
+    };
+    check_crash_images(options, (0..48).map(save).collect(), 1);
 }
 
 /// The second crash happens during or right after the repair of the first.
