@@ -66,6 +66,22 @@ jobs:
           name: twin-findings
           path: target/twin
 
+  saved-scenarios:
+    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        file: [findings, failovers, lasting]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
+      - run: just twin-replay crates/dev/bench/scenarios/${{ matrix.file }}.yaml --jobs 4
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: replay-${{ matrix.file }}
+          path: target/twin
+
   fuzz:
     runs-on: ubuntu-24.04
     steps:

@@ -10,6 +10,7 @@ import (
 	"math"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -102,7 +103,7 @@ func (l *load) watchLate(group watchers, key string) {
 	}
 	time.Sleep(seconds(group.BehindS))
 	target := l.put("bulk put", key, "")
-	if target == 0 || !l.hasHistory(from) {
+	if target == 0 || l.isCompacted(from) {
 		return
 	}
 	options := []clientv3.OpOption{clientv3.WithRev(from)}
@@ -131,11 +132,11 @@ func (l *load) watchLate(group watchers, key string) {
 	})
 }
 
-// hasHistory returns whether a revision can still be read. Any server cancels a watch that begins after its compaction,
+// isCompacted returns whether a revision is known to be gone. Any server cancels a watch that begins after its compaction,
 // and which comes first depends on the run. Only a watch that a compaction overtakes says something about the server.
-func (l *load) hasHistory(revision int64) bool {
+func (l *load) isCompacted(revision int64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), deadline)
 	defer cancel()
 	_, err := l.client.Get(ctx, quietKey, clientv3.WithRev(revision))
-	return err == nil
+	return errors.Is(err, rpctypes.ErrCompacted)
 }

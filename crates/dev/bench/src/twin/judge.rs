@@ -76,6 +76,20 @@ impl Harm {
         }
     }
 
+    /// Returns whether one occurrence counts. No random timeout explains such a harm, so a clean
+    /// repetition shows only that its cause is rare.
+    const fn counts_once(self) -> bool {
+        self.is_independent_of_speed() || matches!(self, Self::Incomplete)
+    }
+
+    /// Returns whether the harm counts even in a pair with a [doubt](Pair::doubt).
+    const fn is_independent_of_speed(self) -> bool {
+        matches!(
+            self,
+            Self::NoSpaceAlarm | Self::CorruptAlarm | Self::OverHeapBound
+        )
+    }
+
     /// Returns by how much chance alone can make a run exceed the amount in `etcd`'s worst one.
     fn tolerance(self, scenario: &Scenario, etcd: f64, has_etcd_elected: bool) -> f64 {
         // An election begins after a random time between one timeout and two.
@@ -186,7 +200,9 @@ impl Pair {
         };
         match harm {
             // A write that fails takes no space.
-            Harm::NoSpaceAlarm | Harm::RefusedWrites => unserved(&self.etcd) > unserved(&self.ours),
+            Harm::NoSpaceAlarm | Harm::RefusedWrites => {
+                self.etcd.get(Harm::Incomplete) > 0.0 || unserved(&self.etcd) > unserved(&self.ours)
+            }
             // During an outage or an alarm, no lease is abandoned and no watch falls behind.
             Harm::OverdueLeases | Harm::CanceledLateWatches => {
                 self.etcd.get(Harm::Gap) > self.ours.get(Harm::Gap) + DEADLINE_S
@@ -240,7 +256,7 @@ fn pause_at_hung_database(scenario: &Scenario) -> f64 {
 pub struct Excess {
     /// The kind.
     pub harm: Harm,
-    /// The amount in the best of Stele's runs that count.
+    /// The amount that Stele is judged by.
     pub ours: f64,
     /// The amount in etcd's worst run.
     pub etcd: f64,
@@ -260,7 +276,7 @@ pub enum Verdict {
     Broken(Vec<String>),
     /// No pair of runs can be compared, for this reason.
     Undecided(&'static str),
-    /// Stele did worse in every run that counts.
+    /// Stele did worse in every run that counts, or had a harm that counts once.
     Worse(Vec<Excess>),
     /// Stele did no worse, apart from the named trade-offs.
     Passed(Vec<&'static str>),
@@ -302,16 +318,13 @@ pub fn judge(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
     if !violations.is_empty() {
         return Verdict::Broken(violations);
     }
-    let decided: Vec<&Pair> = pairs.iter().filter(|pair| pair.doubt().is_none()).collect();
-    if decided.is_empty() {
-        return Verdict::Undecided(
-            pairs
-                .last()
-                .and_then(Pair::doubt)
-                .unwrap_or("it has not run"),
-        );
+    let is_decided = |pair: &Pair| pair.doubt().is_none();
+    let verdict = compare(scenario, pairs, is_decided);
+    if matches!(verdict, Verdict::Worse(_)) || pairs.iter().any(is_decided) {
+        return verdict;
     }
-    compare(scenario, &decided)
+    let doubt = pairs.last().and_then(Pair::doubt);
+    Verdict::Undecided(doubt.unwrap_or("it has not run"))
 }
 
 /// Returns the number of Stele's best runs that are ignored, given the harm in etcd's worst one.
@@ -327,23 +340,39 @@ fn ignored_runs(scenario: &Scenario, harm: Harm, etcd: f64) -> usize {
     }
 }
 
-/// Compares Stele's best run with etcd's worst, apart from the [`ignored_runs`].
-pub fn compare(scenario: &Scenario, pairs: &[&Pair]) -> Verdict {
-    let (mut excesses, mut accepted) = (Vec::new(), Vec::new());
-    let has_etcd_elected = pairs.iter().any(|it| it.etcd.get(Harm::NewTerms) > 0.0);
-    let harms = pairs.iter().flat_map(|pair| pair.ours.harms.keys());
+/// Returns the amount of `harm` that Stele is judged by, or `None` if no run shows it. That is the
+/// amount in its best run, apart from the [`ignored_runs`] and the harms that count once.
+fn judged_amount(scenario: &Scenario, pairs: &[&Pair], harm: Harm, etcd: f64) -> Option<f64> {
+    if harm.counts_once() {
+        let shown = pairs.iter().filter(|pair| !pair.hides(harm));
+        return shown.map(|pair| pair.ours.get(harm)).reduce(f64::max);
+    }
+    if pairs.iter().any(|pair| pair.hides(harm)) {
+        return None;
+    }
     // An incomplete run has not measured most harms, so it cannot show that one was absent.
-    let is_complete = |pair: &Pair| pair.ours.get(Harm::Incomplete) == 0.0;
-    let has_complete = pairs.iter().any(|pair| is_complete(pair));
+    let complete = pairs
+        .iter()
+        .filter(|it| it.ours.get(Harm::Incomplete) == 0.0);
+    let mut amounts: Vec<f64> = complete.map(|it| it.ours.get(harm)).collect();
+    amounts.sort_by(f64::total_cmp);
+    let best = amounts.get(ignored_runs(scenario, harm, etcd));
+    best.or(amounts.last()).copied()
+}
+
+/// Compares Stele's harm with that of etcd's worst run, in the pairs for which `is_decided` holds.
+pub fn compare(scenario: &Scenario, all: &[Pair], is_decided: fn(&Pair) -> bool) -> Verdict {
+    let mut excesses = Vec::new();
+    let mut accepted = Vec::new();
+    let harms = all.iter().flat_map(|pair| pair.ours.harms.keys());
     for &harm in harms.collect::<BTreeSet<_>>() {
-        if pairs.iter().any(|pair| pair.hides(harm)) {
-            continue;
-        }
+        let counts = |pair: &&Pair| harm.is_independent_of_speed() || is_decided(pair);
+        let pairs: Vec<&Pair> = all.iter().filter(counts).collect();
+        let has_etcd_elected = pairs.iter().any(|it| it.etcd.get(Harm::NewTerms) > 0.0);
         let etcd = pairs.iter().map(|it| it.etcd.get(harm)).fold(0.0, f64::max);
-        let comparable = pairs.iter().filter(|it| is_complete(it) == has_complete);
-        let mut amounts: Vec<f64> = comparable.map(|it| it.ours.get(harm)).collect();
-        amounts.sort_by(f64::total_cmp);
-        let ours = amounts[ignored_runs(scenario, harm, etcd).min(amounts.len() - 1)];
+        let Some(ours) = judged_amount(scenario, &pairs, harm, etcd) else {
+            continue;
+        };
         let limit =
             etcd * (1.0 + RELATIVE_TOLERANCE) + harm.tolerance(scenario, etcd, has_etcd_elected);
         if ours <= limit {
@@ -488,7 +517,22 @@ pub mod tests {
         let incomplete = || pair(Harm::Incomplete, 1.0, 0.0);
         assert!(is_worse(&[lost(), incomplete()]));
         assert!(is_worse(&[incomplete(), lost()]));
-        assert!(!is_worse(&[incomplete(), Pair::default()]));
+    }
+
+    #[test]
+    fn clean_repetitions_dismiss_no_alarm_overrun_or_incomplete_audit() {
+        for harm in [
+            Harm::NoSpaceAlarm,
+            Harm::CorruptAlarm,
+            Harm::OverHeapBound,
+            Harm::Incomplete,
+        ] {
+            let slow_etcd = pair(Harm::FailedRequests, 0.0, 5.0);
+            let mut runs = [pair(harm, 1.0, 0.0), Pair::default(), slow_etcd];
+            assert!(is_worse(&runs), "{harm:?}");
+            runs[0].ours.is_saturated = true;
+            assert_eq!(is_worse(&runs), harm != Harm::Incomplete, "{harm:?}");
+        }
     }
 
     #[test]

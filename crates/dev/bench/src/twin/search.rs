@@ -11,7 +11,7 @@ use crate::Error;
 
 /// The number of decided scenarios that a clean search needs.
 pub const MIN_DECIDED: usize = 40;
-/// The number of pairs after which a suspect remains undecided.
+/// The number of pairs after which a suspect becomes a finding, even if too few were decided.
 const MAX_PAIRS: usize = 2 * REPETITIONS - 1;
 
 /// The verdicts of a search or a replay.
@@ -78,33 +78,31 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Returns whether a scenario's first pair of runs needs repetitions. A saturated pair decides
-/// nothing, but Stele may have caused the saturation.
-fn is_suspect(scenario: &Scenario, pair: &Pair) -> bool {
-    match judge::judge(scenario, std::slice::from_ref(pair)) {
-        Verdict::Undecided(SATURATED) => {
-            matches!(judge::compare(scenario, &[pair]), Verdict::Worse(_))
-        }
-        verdict => matches!(verdict, Verdict::Worse(_)),
+/// Judges the pairs of a scenario. Saturated ones cannot pass it, but they count against Stele if
+/// there are no others, because Stele may have caused the saturation.
+fn judge_strictly(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
+    let verdict = judge::judge(scenario, pairs);
+    if !matches!(verdict, Verdict::Undecided(_)) {
+        return verdict;
+    }
+    match judge::compare(scenario, pairs, |pair| pair.doubt() == Some(SATURATED)) {
+        worse @ Verdict::Worse(_) => worse,
+        _ => verdict,
     }
 }
 
-/// Returns whether a suspect with this verdict needs another repetition.
-fn is_open(verdict: &Verdict) -> bool {
-    matches!(verdict, Verdict::Worse(_) | Verdict::Undecided(_))
+/// Returns whether a scenario with these pairs needs another repetition.
+fn is_suspect(scenario: &Scenario, pairs: &[Pair]) -> bool {
+    matches!(judge_strictly(scenario, pairs), Verdict::Worse(_))
 }
 
-/// Repeats a suspect until it is dismissed, or has [`REPETITIONS`] decided pairs.
+/// Repeats a suspect until it is dismissed, or has [`REPETITIONS`] decided pairs or [`MAX_PAIRS`].
 fn confirm(scenario: &Scenario, pairs: &mut Vec<Pair>, mut run: impl FnMut() -> Pair) -> Verdict {
     loop {
         pairs.push(run());
         let decided = pairs.iter().filter(|pair| pair.doubt().is_none()).count();
-        match judge::judge(scenario, pairs) {
-            Verdict::Worse(_) if decided < REPETITIONS && pairs.len() < MAX_PAIRS => {}
-            Verdict::Worse(_) if decided < REPETITIONS => {
-                return Verdict::Undecided("too few repetitions of a suspect were decided");
-            }
-            verdict => return verdict,
+        if decided >= REPETITIONS || pairs.len() >= MAX_PAIRS || !is_suspect(scenario, pairs) {
+            return judge_strictly(scenario, pairs);
         }
     }
 }
@@ -120,7 +118,7 @@ impl Lab {
         let mut saves = Vec::new();
         self.run_all(scenarios, |_, scenario, pair| {
             let verdict = judge::judge(&scenario, std::slice::from_ref(&pair));
-            let is_suspect = is_suspect(&scenario, &pair);
+            let is_suspect = is_suspect(&scenario, std::slice::from_ref(&pair));
             let label = if is_suspect { "suspect, " } else { "" };
             self.print(&scenario, &pair, &format!("{label}{verdict}"));
             if is_suspect {
@@ -138,7 +136,7 @@ impl Lab {
         self.screen(&mut suspects);
         for (scenario, mut pairs) in suspects {
             let mut verdict = judge::judge(&scenario, &pairs);
-            if is_open(&verdict) {
+            if is_suspect(&scenario, &pairs) {
                 verdict = confirm(&scenario, &mut pairs, || self.run_pair(&scenario));
                 self.print(
                     &scenario,
@@ -163,7 +161,7 @@ impl Lab {
         for _ in 2..REPETITIONS {
             let open = suspects
                 .iter_mut()
-                .filter(|(it, pairs)| is_open(&judge::judge(it, pairs)));
+                .filter(|(it, pairs)| is_suspect(it, pairs));
             let (scenarios, mut pairs): (Vec<_>, Vec<_>) =
                 open.map(|(it, pairs)| (it.clone(), pairs)).unzip();
             self.run_all(scenarios, |number, _, pair| pairs[number].push(pair));
@@ -208,7 +206,10 @@ impl Lab {
             let comment = story.replace('\n', "\n# ");
             std::fs::write(&path, format!("# {comment}\n{}", file::render(scenario)))
         };
-        write(scenario, verdict, &pairs[pairs.len() - 1])?;
+        // A harm that counts once may be in any of the pairs.
+        let shows_harm = |pair: &&Pair| is_suspect(scenario, std::slice::from_ref(pair));
+        let shown = pairs.iter().rfind(shows_harm);
+        write(scenario, verdict, shown.unwrap_or(&pairs[pairs.len() - 1]))?;
         // A broken guarantee is usually a rare race, which a simpler scenario would not show again.
         if let Verdict::Worse(excesses) = verdict
             && !shrink_time.is_zero()
@@ -295,7 +296,15 @@ mod tests {
             repeat(&[Some(3), Some(0)]),
             (Verdict::Passed(_), 2)
         ));
-        assert!(matches!(repeat(&[None; 6]), (Verdict::Undecided(_), 6)));
+    }
+
+    #[test]
+    fn suspect_that_no_decided_run_dismisses_is_a_finding() {
+        assert!(matches!(repeat(CRASH, &[None; 6]), (Verdict::Worse(_), 6)));
+        let mut saturated = pair(Harm::StuckWatches, 1.0, 0.0);
+        saturated.ours.is_saturated = true;
+        let verdict = confirm(&Scenario::default(), &mut Vec::new(), || saturated.clone());
+        assert!(matches!(verdict, Verdict::Worse(_)), "{verdict}");
     }
 
     #[test]
@@ -313,7 +322,7 @@ mod tests {
         for (lost, expected) in [(0.0, false), (5.0, true)] {
             let mut runs = pair(Harm::LostLeases, lost, 0.0);
             runs.ours.is_saturated = true;
-            assert_eq!(is_suspect(&Scenario::default(), &runs), expected);
+            assert_eq!(is_suspect(&Scenario::default(), &[runs]), expected);
         }
     }
 

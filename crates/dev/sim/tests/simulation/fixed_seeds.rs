@@ -10,6 +10,8 @@ use sim::{Action, Report, Script, generate};
 
 /// Number of seeds in each of the first two tests.
 const GENERAL_SEED_COUNT: u64 = 17;
+/// The same with `STELE_LONG`.
+const LONG_GENERAL_SEED_COUNT: u64 = 120;
 /// Number of seeds in each test that focuses on faults that general runs rarely hit.
 const FOCUSED_SEED_COUNT: u64 = 9;
 /// Number of seeds in the test of backups.
@@ -17,10 +19,13 @@ const BACKUP_SEED_COUNT: u64 = 12;
 /// Number of seeds in the test of `--auto-join`.
 const AUTO_JOIN_SEED_COUNT: u64 = 27;
 
+fn is_long() -> bool {
+    std::env::var_os("STELE_LONG").is_some()
+}
+
 /// Returns a number of seeds, which `STELE_LONG` triples.
 fn scaled(count: u64) -> u64 {
-    let is_long = std::env::var_os("STELE_LONG").is_some();
-    if is_long { 3 * count } else { count }
+    if is_long() { 3 * count } else { count }
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -43,9 +48,14 @@ fn simulate_once(script: &Script) -> Report {
 }
 
 fn run_seeds(first: u64) {
+    let count = if is_long() {
+        LONG_GENERAL_SEED_COUNT
+    } else {
+        GENERAL_SEED_COUNT
+    };
     let seeds = match number("SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => first..first + number("SIM_SEEDS").unwrap_or(scaled(GENERAL_SEED_COUNT)),
+        None => first..first + number("SIM_SEEDS").unwrap_or(count),
     };
     for seed in seeds {
         let report = simulate_once(&generate::script(seed));
