@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use api::RawKv;
-use api::chunks::{Chunker, Owner, field_len};
+use api::chunks::{CHUNK_BYTES, Chunker, Owner, field_len};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::Bytes;
 use mvcc::Location;
@@ -16,7 +16,7 @@ use prost::Message as _;
 use crate::history::{History, HistoryError};
 use crate::item::Events;
 use crate::previous::{Previous, StoredPairs};
-use crate::{Event, EventKind};
+use crate::{Event, EventKind, large_pairs};
 
 /// Size of the events whose previous pairs are read together.
 const READ_BYTES: usize = 8 << 10;
@@ -86,7 +86,7 @@ impl Located<'_> {
                 .flatten()
                 .filter(|it| it.encoded().len() == size)
             {
-                Some(pair) => out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Response),
+                Some(pair) => out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Shared),
                 None => out.put_field(PADDING_FIELD, &vec![0; size].into(), Owner::Response),
             }
         }
@@ -153,7 +153,14 @@ impl Source {
             .take(events)
             .filter_map(|it| it.stored)
             .collect();
-        history.read(&pairs, self.stored.hold())
+        let hold = self.stored.hold();
+        match pairs[..] {
+            // Such a pair exceeds `READ_BYTES`, so it is always read alone.
+            [pair] if pair.size() >= CHUNK_BYTES => {
+                Ok(vec![large_pairs::read(history, pair, hold)?])
+            }
+            _ => history.read(&pairs, hold),
+        }
     }
 }
 

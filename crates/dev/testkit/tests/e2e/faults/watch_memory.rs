@@ -3,6 +3,7 @@
 use api::etcdserverpb as pb;
 use testkit::grpc::{Clients, WatchStream, watch_prefix};
 use testkit::isolation_fixture::IsolationFixture;
+use testkit::pressure::heap;
 use testkit::{Server, own, wait};
 
 const KEYS: usize = 400;
@@ -74,4 +75,34 @@ async fn frozen_watchers_of_old_revisions_do_not_keep_another_from_catching_up()
     let mut reader = open(&scene, watch_prefix("fill/", 1)).await;
     assert_eq!(read_all(&mut reader).await, KEYS * VALUE_BYTES);
     scene.finish("200 frozen watchers", 200.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_previous_value_from_the_store_is_not_copied_for_each_watcher() {
+    let builder = Server::builder(own::etcd()).arg("--memory-budget-bytes=67108864");
+    let mut server = builder.start().unwrap();
+    let value = "v".repeat(1_400_000);
+    let mut clients = Clients::new(&server.url());
+    clients.put("large", &value).await.unwrap();
+    let revision = clients.put("large", "").await.unwrap();
+    // After a restart, only the file has the previous value.
+    clients.flush_to_disk().await.unwrap();
+    server.kill();
+    server.restart().unwrap();
+
+    let create = pb::WatchCreateRequest {
+        prev_kv: true,
+        ..watch_prefix("large", revision)
+    };
+    let mut streams = Vec::new();
+    for _ in 0..150 {
+        let clients = Clients::with_window(&server.url(), 64 << 10);
+        streams.push(WatchStream::open(&clients, create.clone()).await.unwrap());
+    }
+    let last = streams.last_mut().unwrap();
+    assert!(last.expect().await.created);
+    let previous = last.expect().await.events.remove(0).prev_kv.unwrap();
+    assert_eq!(previous.value().len(), value.len());
+    let heap_mib = heap::current(server.pid().unwrap()) >> 20;
+    assert!(heap_mib < 128, "{heap_mib} MiB");
 }
