@@ -50,6 +50,9 @@ pub struct Config {
     /// Maximum size of entries appended but not yet durable, in bytes. Proposals are held above
     /// this limit.
     pub max_unpersisted_bytes: usize,
+    /// Size of a leader's entries that are not yet committed and durable, in bytes, above which
+    /// proposals are held. Those entries cannot leave memory.
+    pub max_uncommitted_bytes: usize,
     /// Maximum size of entries handed to the apply thread and not yet applied, in bytes. One batch
     /// is always allowed.
     pub max_applying_bytes: usize,
@@ -82,6 +85,7 @@ impl Config {
             max_queued_bytes: 64 << 20,
             max_queued_items: 1 << 16,
             max_unpersisted_bytes: 64 << 20,
+            max_uncommitted_bytes: 256 << 20,
             max_applying_bytes: 16 << 20,
             max_applying_entries: 1 << 14,
             seed: 0,

@@ -124,6 +124,8 @@ impl Settings {
             read_timeout: config.request_timeout(),
             catchup_entries: config.catchup_entries(),
             catchup_bytes: memory.raft_log(),
+            max_uncommitted_bytes: memory.raft_log(),
+            max_applying_bytes: defaults.max_applying_bytes.min(memory.applying_entries()),
             // As in etcd, a disk snapshot compacts the log in memory, too.
             compact_every: defaults
                 .compact_every

@@ -57,9 +57,14 @@ impl MemoryBudget {
         self.share(12)
     }
 
-    /// Returns the maximum size of the committed Raft entries in memory.
+    /// Returns the maximum size of the Raft entries in memory.
     pub fn raft_log(self) -> usize {
         self.share(8)
+    }
+
+    /// Returns the maximum size of the entries that wait for the apply thread, outside the log.
+    pub fn applying_entries(self) -> usize {
+        self.share(2)
     }
 
     /// Returns the size of the changes that may wait for a database commit.

@@ -16,7 +16,7 @@ use primitives::Mutex;
 use super::executor::Executor;
 use super::peers::Peers;
 use super::probe::Probe;
-use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES, MAX_VALUE_BYTES, REQUEST_TIMEOUT};
+use super::start::{MAX_APPLYING_ENTRIES, MAX_LOG_BYTES, REQUEST_TIMEOUT};
 use crate::clients::Outcome;
 use crate::world::Work;
 
@@ -135,14 +135,10 @@ impl Process {
 
     /// Returns a description of the queue sizes if one exceeds its bound.
     pub(crate) fn excess(&self) -> Option<String> {
-        let status = self.member.node().status();
-        let log = status.log_bytes;
-        // As in etcd, entries stay in memory until they are committed, which takes long on a thin link.
-        let uncommitted = status.last_index.saturating_sub(status.committed) as usize;
-        let max_log = MAX_LOG_BYTES + uncommitted * MAX_VALUE_BYTES;
+        let log = self.member.node().status().log_bytes;
         let (batches, pending) = (self.apply.waiting(), self.member.backend().pending_bytes());
         // Raft cannot discard unapplied entries, and each snapshot request also counts as a batch.
-        let is_excess = log > max_log && !self.apply.is_paused()
+        let is_excess = log > MAX_LOG_BYTES && !self.apply.is_paused()
             || batches > MAX_APPLYING_ENTRIES + 8
             || pending > 1 << 20;
         is_excess.then(|| {

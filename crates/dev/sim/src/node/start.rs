@@ -40,8 +40,6 @@ pub(super) const MAX_APPLYING_ENTRIES: usize = 12;
 /// Upper bound on the in-memory log: four times the catch-up window for followers, plus unwritten
 /// entries.
 pub(super) const MAX_LOG_BYTES: usize = 4 * CATCHUP_BYTES + 64 * 1024;
-/// The size of the largest value that a script puts.
-pub(super) const MAX_VALUE_BYTES: usize = 4000;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const CATCHUP_BYTES: usize = 16 * 1024;
 
@@ -320,6 +318,7 @@ fn settings(config: &Config, id: u64, flags: &Flags) -> Settings {
         compact_every: 5,
         catchup_bytes: CATCHUP_BYTES,
         max_unpersisted_bytes: 16 * 1024,
+        max_uncommitted_bytes: 2 * CATCHUP_BYTES,
         max_applying_bytes: 4096,
         max_applying_entries: MAX_APPLYING_ENTRIES,
         ..settings.raft

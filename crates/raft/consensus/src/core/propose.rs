@@ -137,7 +137,9 @@ impl Core {
             StateRole::Leader => {
                 let is_confirmed =
                     (self.leader.as_ref()).is_some_and(|it| it.confirmation.is_none());
-                is_confirmed && self.can_append() && !self.is_backlogged()
+                let max_bytes = self.config.max_uncommitted_bytes;
+                let has_room = self.node.store().fits_after(self.committable(), max_bytes);
+                is_confirmed && has_room && self.can_append() && !self.is_backlogged()
             }
             // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
             StateRole::Follower => {

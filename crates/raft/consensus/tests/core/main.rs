@@ -602,6 +602,24 @@ fn paused_leader_passes_proposals_on_to_its_successor() {
 }
 
 #[test]
+fn leader_holds_proposals_while_its_uncommitted_entries_fill_their_share() {
+    let config = Config {
+        max_uncommitted_bytes: 1,
+        ..Config::new(1)
+    };
+    let mut core = leader_with(config, &[1, 2, 3], &[]);
+    let committed = core.committed();
+    for _ in 0..2 {
+        core.propose(proposals(1));
+        settle(&mut core);
+    }
+    assert_eq!(core.last_position().index, committed + 1);
+    acknowledge(&mut core, 2, committed + 1);
+    settle(&mut core);
+    assert_eq!(core.last_position().index, committed + 2);
+}
+
+#[test]
 fn rule_i_queued_proposals_share_one_append() {
     let mut core = leader();
     acknowledge(&mut core, 2, 11);

@@ -60,22 +60,16 @@ struct Withdrawal<'a> {
     pending: &'a Pending,
     id: u64,
     handoff: Handoff,
-}
-
-impl Withdrawal<'_> {
-    /// Returns whether this call has withdrawn the proposal.
-    fn withdraw(&self) -> bool {
-        let is_withdrawn = self.handoff.claim();
-        if is_withdrawn {
-            self.pending.reject(self.id, Error::ContextCanceled);
-        }
-        is_withdrawn
-    }
+    is_complete: bool,
 }
 
 impl Drop for Withdrawal<'_> {
     fn drop(&mut self) {
-        self.withdraw();
+        self.handoff.claim();
+        // The caller's reservation of memory ends now, so its copies of the request must go too.
+        if !self.is_complete {
+            self.pending.reject(self.id, Error::ContextCanceled);
+        }
     }
 }
 
@@ -198,10 +192,11 @@ impl Proposer {
         handoff: Handoff,
         submit: impl Fn(Handoff) -> Result<(), Error>,
     ) -> Completion {
-        let withdrawal = Withdrawal {
+        let mut withdrawal = Withdrawal {
             pending: &self.pending,
             id,
             handoff,
+            is_complete: false,
         };
         let lacked_leader = !self.has_route();
         let mut completion = 'completed: {
@@ -221,8 +216,9 @@ impl Proposer {
             }
             wait.await
         };
+        withdrawal.is_complete = true;
         // As in etcd, only a request that has found no leader is refused at its timeout.
-        if lacked_leader && is_timeout(&completion.outcome) && withdrawal.withdraw() {
+        if lacked_leader && is_timeout(&completion.outcome) && withdrawal.handoff.claim() {
             completion.outcome = Err(Error::DeadlineExceeded);
         }
         completion

@@ -3,8 +3,9 @@
 //!
 //! `bench --only memory` runs the same loads and prints the figures.
 
+use testkit::grpc::Clients;
 use testkit::pressure::{self, Ending, Load, Outcome};
-use testkit::{Server, own};
+use testkit::{Server, own, scrape, wait};
 
 const BUDGET_BYTES: u64 = 64 << 20;
 
@@ -135,4 +136,27 @@ fn burst_of_small_puts_on_one_connection_waits_at_the_client() {
 #[test]
 fn steady_readers_outlast_a_compaction_during_the_alarm() {
     assert_eq!(served_within_budget(Load::ReadersAcrossAlarm), 3);
+}
+
+/// The caller's reservation ends with its call, so nothing would count the member's copies.
+#[tokio::test(flavor = "multi_thread")]
+async fn put_that_its_client_has_abandoned_is_no_longer_pending() {
+    // The request timeout, which would also remove the put, is then longer than any wait.
+    let builder = Server::builder(own::etcd()).arg("--election-timeout=50000");
+    let server = builder.syncs().start().unwrap();
+    server.wait_storage_version();
+    let wait_until_pending = |expected: bool| {
+        let is_reached = || {
+            let metrics = scrape::scrape(&server.endpoint());
+            let pending = &metrics["etcd_server_proposals_pending"].samples;
+            (pending.values().any(|count| *count > 0.0) == expected).then_some(())
+        };
+        wait::until(wait::TIMEOUT, is_reached).unwrap();
+    };
+    server.syncs().hang(".wal");
+    let mut clients = Clients::new(&server.url());
+    let put = tokio::spawn(async move { clients.put("key", "value").await });
+    wait_until_pending(true);
+    put.abort();
+    wait_until_pending(false);
 }
