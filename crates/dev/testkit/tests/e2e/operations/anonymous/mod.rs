@@ -5,7 +5,7 @@ mod sweep;
 
 use api::{Error, etcdserverpb as pb};
 use serde_json::{Value, json};
-use testkit::grpc::Clients;
+use testkit::grpc::{Clients, WatchStream, watch_prefix};
 use testkit::raw::http::{self, Response, Until};
 use testkit::server::Builder;
 use testkit::{Cluster, Server, own, scrape, wait, web};
@@ -236,4 +236,35 @@ async fn member_that_missed_auth_enable_does_not_show_the_top_of_its_peers() {
     let top = post(member, "/console/api/top", &json!({}));
     let top: Value = serde_json::from_slice(&top.body).unwrap();
     assert_eq!(top["members"].as_array().map(Vec::len), Some(1), "{top}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watch_that_arrives_before_the_first_leader_is_authorized_after_the_catch_up() {
+    let mut setup = Setup::new(3);
+    setup.stop_with_the_key(2);
+    setup.enable_auth();
+    let [first, second, member] = &mut setup.cluster.servers[..] else {
+        unreachable!("the cluster has three members");
+    };
+    first.kill();
+    second.kill();
+    start_without_leader(member);
+    let clients = Clients::new(&member.url());
+    let first_response = tokio::spawn(async move {
+        let stream = WatchStream::open(&clients, watch_prefix("payroll/", 1)).await;
+        stream.unwrap().expect().await
+    });
+    let has_arrived = || {
+        let metrics = scrape::scrape(&member.endpoint());
+        let streams = &metrics["etcd_debugging_mvcc_watch_stream_total"].samples;
+        (streams.values().sum::<f64>() > 0.0).then_some(())
+    };
+    wait::until(wait::TIMEOUT, has_arrived).unwrap();
+
+    first.respawn();
+    let response = first_response.await.unwrap();
+    assert!(
+        response.canceled && response.events.is_empty(),
+        "{response:?}"
+    );
 }
