@@ -108,7 +108,20 @@ impl World {
         let Some(to) = self.network.find(message.to) else {
             return;
         };
-        self.add_to_trace(hash(&[message.r#type as u8, to as u8]) ^ message.index ^ message.commit);
+        self.add_to_trace(hash(&[
+            message.r#type as u8,
+            to as u8,
+            message.reject.into(),
+        ]));
+        for value in [
+            message.term,
+            message.log_term,
+            message.index,
+            message.commit,
+        ] {
+            self.add_to_trace(value);
+        }
+        self.add_to_trace(message.entries.len() as u64);
         self.network.send(self.now, from, to, message);
         self.schedule_network_events();
     }

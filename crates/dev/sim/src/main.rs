@@ -3,6 +3,7 @@
 //! Usage: `sim [seconds] [first seed] [runs] [fault]`. `runs` limits the runs spent on shrinking.
 //! Each seed gives a run of every family in [`generate::all_families`]. `fault` instead focuses every
 //! run on one kind of fault or trial, by its name in scripts. `sim --play FILE` replays a script.
+//! `sim --traces SEEDS` prints the hash of each run's trace, which a refactoring must not change.
 
 // The time limit and the default first seed come from the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -25,6 +26,13 @@ fn main() -> ExitCode {
         return replay_file(file);
     }
     let number = |at: usize| arguments.get(at).and_then(|text| text.parse::<u64>().ok());
+    if arguments.first().is_some_and(|flag| flag == "--traces") {
+        let Some(seeds) = number(1) else {
+            eprintln!("usage: sim --traces SEEDS");
+            return ExitCode::from(2);
+        };
+        return print_traces(seeds);
+    }
     let seconds = number(0).unwrap_or(u64::MAX);
     let unix = SystemTime::now().duration_since(UNIX_EPOCH);
     let first = number(1).unwrap_or_else(|| unix.unwrap_or_default().as_nanos() as u64 >> 10);
@@ -35,6 +43,23 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     run(Duration::from_secs(seconds), first, runs, fault.flatten())
+}
+
+/// Prints the hashes of the traces of all families for the first `seeds` seeds, one line for each seed.
+fn print_traces(seeds: u64) -> ExitCode {
+    for seed in 0..seeds {
+        print!("seed {seed}:");
+        for script in generate::all_families(seed) {
+            let report = simulate_catching_panics(&script);
+            if !report.violations.is_empty() {
+                println!(" {:#?}", report.violations);
+                return ExitCode::FAILURE;
+            }
+            print!(" {:016x}", report.trace);
+        }
+        println!();
+    }
+    ExitCode::SUCCESS
 }
 
 /// Runs one script, with the members' logs on standard error.

@@ -142,7 +142,7 @@ pub struct Report {
     pub actions: BTreeSet<Action>,
     /// The messages that the members have logged.
     pub messages: BTreeSet<String>,
-    /// A hash of the run's events, used to check determinism.
+    /// A hash of the run's steps, Raft messages and responses to clients, and of their times.
     pub trace: u64,
 }
 

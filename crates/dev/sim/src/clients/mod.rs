@@ -20,6 +20,7 @@ use promises::WriteId;
 pub(crate) use requests::admit;
 
 use crate::access::Verdict;
+use crate::oracle::hash;
 use crate::world::World;
 
 /// The start and exclusive end of the key range that reads cover.
@@ -210,6 +211,7 @@ impl World {
 
     /// Delivers a response from `member` to its client.
     pub fn respond(&mut self, member: usize, outcome: Outcome) {
+        self.add_to_trace(hash(format!("{member} {outcome:?}").as_bytes()));
         match outcome {
             Outcome::Response(index, revision, body) => {
                 self.check_early_response(member);
