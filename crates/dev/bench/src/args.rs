@@ -76,9 +76,9 @@ pub struct Args {
     /// Number of keys with small values in the scale section.
     #[arg(long, default_value_t = 20_000_000)]
     pub small_keys: usize,
-    /// Omit the Kubernetes profile, which adds its own keys, from the scale section.
-    #[arg(long)]
-    pub skip_profile: bool,
+    /// Omit the cold start and the Kubernetes profile from the scale section.
+    #[arg(long, alias = "skip-profile")]
+    pub maintenance_only: bool,
     /// Omit the clusters with both servers from the failovers.
     #[arg(long)]
     pub unmixed: bool,
@@ -120,6 +120,12 @@ pub enum Section {
     /// The largest Kubernetes cluster that each server can serve. It is not among the default
     /// sections.
     Capacity,
+    /// The CPU time per write of each of Stele's threads, under a saturating Kubernetes load. It is
+    /// not among the default sections.
+    Threads,
+    /// One client's puts on journaled ext4 and on XFS. It needs root or sudo, and is not among the
+    /// default sections.
+    Journal,
     /// Maximum throughput in a closed loop, with etcd's `benchmark` tool.
     Throughput,
     /// Maximum throughput in a closed loop, with a lightweight load generator.

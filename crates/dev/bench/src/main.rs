@@ -8,6 +8,8 @@
 //!
 //! * `kubernetes`: the requests of a Kubernetes cluster at their real rate, with etcd's Go client;
 //! * `capacity`: the largest Kubernetes cluster that each server can serve;
+//! * `threads`: the CPU time per write of each kind of thread, under a saturating Kubernetes load;
+//! * `journal`: one client's puts on file systems with a journal;
 //! * `throughput`: closed loops with etcd's `benchmark` tool;
 //! * `light`: closed loops with a lightweight load generator that leaves the CPU to the server;
 //! * `tails`: 3,000 puts per second in an open loop (latency counts from when a put was *due*)
@@ -50,6 +52,7 @@ mod follower;
 mod growth;
 mod history;
 mod idle;
+mod journal;
 mod kubeload;
 mod kubernetes;
 mod light;
@@ -68,11 +71,13 @@ mod scale;
 mod security;
 mod socket;
 mod tails;
+mod threads;
 mod throughput;
 mod tools;
 mod twin;
 mod upstream;
 mod usage;
+mod volume;
 mod wire;
 mod workload;
 
@@ -154,6 +159,8 @@ fn run(args: &Args) -> Result<(), Error> {
         let tables = match section {
             Section::Kubernetes => kubernetes::run(args, &binaries)?,
             Section::Capacity => capacity::run(args, &binaries),
+            Section::Threads => threads::run(args, &binaries)?,
+            Section::Journal => journal::run(args, &binaries)?,
             Section::Growth => growth::run(args, &binaries)?,
             Section::Scale => scale::run(args, &binaries)?,
             Section::History => history::run(args, &binaries)?,

@@ -1,5 +1,6 @@
 //! Process statistics from `/proc`.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
@@ -57,6 +58,22 @@ pub fn wake_ups(pid: u32) -> u64 {
         .filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok())
         .filter_map(|status| field(&status, "voluntary_ctxt_switches:"))
         .sum()
+}
+
+/// Returns the CPU time of a process's threads, summed by their names without the number. The key
+/// `all` has that of the process, which includes the threads that have exited.
+pub fn cpu_by_thread(pid: Option<u32>) -> Result<BTreeMap<String, Duration>, Error> {
+    let mut times = BTreeMap::from([("all".to_owned(), sample(pid)?.cpu)]);
+    let pid = pid.ok_or(Error::ServerExited)?;
+    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
+        let read = |name| std::fs::read_to_string(thread.path().join(name)).ok();
+        let nanos = read("schedstat").and_then(|text| field(&text, ""));
+        if let Some((name, nanos)) = read("comm").zip(nanos) {
+            let kind = name.trim_end_matches(|it: char| !it.is_alphabetic());
+            *times.entry(kind.to_owned()).or_default() += Duration::from_nanos(nanos);
+        }
+    }
+    Ok(times)
 }
 
 /// Returns whether a process holds deleted files open, whose space has yet to be freed.

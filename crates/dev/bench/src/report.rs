@@ -300,7 +300,7 @@ impl Report {
     }
 }
 
-/// Describes the processor, core count and kernel.
+/// Describes the processor, core count, kernel and file system.
 pub fn machine() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info
@@ -311,8 +311,9 @@ pub fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let kernel = rustix::system::uname();
     format!(
-        "{model}, {cores} cores, Linux {}",
-        kernel.release().to_string_lossy()
+        "{model}, {cores} cores, Linux {}, {}",
+        kernel.release().to_string_lossy(),
+        crate::volume::describe(&std::env::temp_dir())
     )
 }
 

@@ -26,7 +26,6 @@ const COLUMNS: [Column; 6] = [
 ];
 
 const PREFIX: &str = "/registry/objects/default/";
-const PROFILE_STEP: &str = "Kubernetes profile";
 /// A quota of 32 GiB.
 pub const QUOTA_FLAG: &str = "--quota-backend-bytes=34359738368";
 /// One in this many keys is rewritten before the compaction.
@@ -42,14 +41,18 @@ const DISK_FACTOR: f64 = 3.5;
 type Tails = Option<[f64; 3]>;
 type Step = fn(&mut Subject, &Mutex<Vec<u32>>) -> Result<Tails, Error>;
 
-/// The steps in order. Those without a name prepare the next one and are not measured.
-const STEPS: [(&str, Step); 14] = [
-    ("load", |s, _| s.fill()),
+const LOAD_STEP: (&str, Step) = ("load", |s, _| s.fill());
+
+/// The steps that follow, in order. Those without a name prepare the next one and are not measured.
+const START_STEPS: [(&str, Step); 5] = [
     ("", |s, _| s.kill_and_evict()),
     ("reading the file once", |s, _| s.read_file()),
     ("", |s, _| s.kill_and_evict()),
     ("cold start after SIGKILL", Subject::start),
-    (PROFILE_STEP, |s, _| s.kubernetes()),
+    ("Kubernetes profile", |s, _| s.kubernetes()),
+];
+
+const MAINTENANCE_STEPS: [(&str, Step); 8] = [
     ("", |s, _| s.make_garbage()),
     ("compaction under load", |s, _| s.compact()),
     ("snapshot save under load", |s, _| s.save()),
@@ -112,11 +115,15 @@ pub fn check_disk_space(needed: f64) -> io::Result<()> {
 /// Runs the steps until one fails.
 fn run_steps(args: &Args, mut subject: Subject, side: Side, table: &mut Table) {
     const MIB: f64 = (1 << 20) as f64;
-    let backup_steps = BACKUP_STEPS.into_iter().filter(|_| side == Side::Ours);
-    for (name, step) in STEPS.into_iter().chain(backup_steps) {
-        if args.skip_profile && name == PROFILE_STEP {
-            continue;
-        }
+    let mut steps = vec![LOAD_STEP];
+    if !args.maintenance_only {
+        steps.extend(START_STEPS);
+    }
+    steps.extend(MAINTENANCE_STEPS);
+    if side == Side::Ours {
+        steps.extend(BACKUP_STEPS);
+    }
+    for (name, step) in steps {
         let pids = Mutex::new(subject.server().pid().into_iter().collect());
         let start = Instant::now();
         let (result, heap) = process::with_peak_heap(&pids, || step(&mut subject, &pids));

@@ -1,14 +1,11 @@
 //! The resources that the members of a cluster use during a run.
 
-use std::path::Path;
 use std::time::Duration;
 
 use testkit::Server;
 
+use crate::volume::DeviceCounters;
 use crate::{Error, process};
-
-/// The size of the sectors that the kernel's disk statistics count, whatever the device has.
-const SECTOR_BYTES: u64 = 512;
 
 /// Sums over all members.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,7 +34,7 @@ impl Usage {
                 .sum::<Result<Duration, Error>>()
         };
         let heap = || samples().flatten().map(|it| it.anonymous).sum();
-        let written = || written_to_device(members[0].data_dir());
+        let written = || DeviceCounters::of(members[0].data_dir()).map(|it| it.written_bytes);
         let (cpu_before, written_before) = (cpu()?, written());
         let (result, mut heaps) = process::with_samples(heap, work);
         let result = result?;
@@ -50,14 +47,4 @@ impl Usage {
         };
         Ok((result, usage))
     }
-}
-
-/// Returns the bytes written to the block device that holds `path`. A process's own `write_bytes`
-/// counts whole folios, and can be several times too large.
-fn written_to_device(path: &Path) -> Option<u64> {
-    let device = rustix::fs::stat(path).ok()?.st_dev;
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let stat = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
-    let sectors: u64 = stat.split_whitespace().nth(6)?.parse().ok()?;
-    Some(sectors * SECTOR_BYTES)
 }

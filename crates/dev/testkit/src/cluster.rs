@@ -51,7 +51,16 @@ pub struct Cluster {
     /// Whether peer connections use TLS.
     secure: bool,
     /// Adjusts the builder of each member.
-    customize: fn(Builder) -> Builder,
+    customize: Customize,
+}
+
+/// Adjusts the builder of each member.
+struct Customize(Box<dyn Fn(Builder) -> Builder + Send + Sync>);
+
+impl std::fmt::Debug for Customize {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Customize").finish_non_exhaustive()
+    }
 }
 
 impl Cluster {
@@ -70,7 +79,7 @@ impl Cluster {
     pub fn start_with<P: AsRef<Path>>(
         binaries: &[P],
         args: &[&str],
-        customize: fn(Builder) -> Builder,
+        customize: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Self {
         Self::bootstrap(
             binaries,
@@ -98,7 +107,7 @@ impl Cluster {
     pub fn start_secure_with<P: AsRef<Path>>(
         binaries: &[P],
         args: &[&str],
-        customize: fn(Builder) -> Builder,
+        customize: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Self {
         Self::bootstrap(binaries, args, ports(binaries.len()), true, None, customize)
     }
@@ -119,7 +128,7 @@ impl Cluster {
     pub async fn start_linked_with<P: AsRef<Path>>(
         binaries: &[P],
         args: &[&str],
-        customize: fn(Builder) -> Builder,
+        customize: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Self {
         let ports = ports(binaries.len());
         let targets: Vec<u16> = ports.iter().map(|(_, peer)| peer.number()).collect();
@@ -137,7 +146,7 @@ impl Cluster {
         ports: Vec<(Port, Port)>,
         secure: bool,
         links: Option<Links>,
-        customize: fn(Builder) -> Builder,
+        customize: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Self {
         let scheme = if secure { "https" } else { "http" };
         let advertised = ports.iter().enumerate().map(|(index, (_, peer))| {
@@ -152,7 +161,7 @@ impl Cluster {
             args: args.iter().map(ToString::to_string).collect(),
             links,
             secure,
-            customize,
+            customize: Customize(Box::new(customize)),
         };
         for (index, (binary, (client, peer))) in binaries.iter().zip(ports).enumerate() {
             let server = cluster.spawn(binary.as_ref(), index, client, peer, "new");
@@ -182,7 +191,7 @@ impl Cluster {
         let advertised = self.members[index]
             .split_once('=')
             .map_or("", |(_, url)| url);
-        let builder = (self.customize)(Server::builder(binary));
+        let builder = (self.customize.0)(Server::builder(binary));
         let client_url = format!(
             "{}://127.0.0.1:{}",
             builder.client_scheme(),

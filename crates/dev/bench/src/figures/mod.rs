@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 
-use self::parts::{CAPACITY, HISTORY, HISTORY_START, KUBERNETES, PARTS, Part};
+use self::parts::{CAPACITY, KUBERNETES, PARTS, Part, SECOND_TABLES};
 use self::results::Results;
 use crate::args::Args;
 use crate::pair::Binaries;
@@ -127,9 +127,9 @@ fn publish(all: &[(&Part, Results)], dir: &Path) -> Result<(), Error> {
     for (part, results) in all {
         let table = regions::table(part, results);
         page = replace_region(&page, part.name, &table)?;
-        if part.name == HISTORY.name {
-            let table = regions::table(&HISTORY_START, results);
-            page = replace_region(&page, HISTORY_START.name, &table)?;
+        for second in SECOND_TABLES.iter().filter(|it| it.args == part.args) {
+            let table = regions::table(second, results);
+            page = replace_region(&page, second.name, &table)?;
         }
         for problem in results.problems() {
             eprintln!("{}: {problem}", part.name);
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn every_part_has_valid_arguments_and_a_region() {
-        for part in PARTS.iter().chain([&HISTORY_START]) {
+        for part in PARTS.iter().chain(&SECOND_TABLES) {
             for is_smoke in [false, true] {
                 let words = std::iter::once("bench".to_owned()).chain(part.arguments(is_smoke));
                 Args::try_parse_from(words).unwrap();

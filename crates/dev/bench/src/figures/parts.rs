@@ -75,10 +75,13 @@ const THREE_TLS_LARGE: (&str, &str) = (
 );
 
 /// All parts.
-pub const PARTS: [Part; 13] = [
-    CAPACITY, KUBERNETES, HEAP, THROUGHPUT, TAILS, NOISY, PRESSURE, HISTORY, LARGE, DEGRADED,
-    FAILOVER, RESTART, IDLE,
+pub const PARTS: [Part; 15] = [
+    CAPACITY, KUBERNETES, HEAP, THREADS, THROUGHPUT, JOURNAL, TAILS, NOISY, PRESSURE, HISTORY,
+    LARGE, DEGRADED, FAILOVER, RESTART, IDLE,
 ];
+
+/// The tables that show further results of the part with the same arguments.
+pub const SECOND_TABLES: [Part; 3] = [JOURNAL_FLOOR, HISTORY_START, LARGE_BACKUPS];
 
 /// The largest clusters. The chart shows the sizes that the search tried.
 pub const CAPACITY: Part = Part {
@@ -149,6 +152,60 @@ const HEAP: Part = Part {
         ("Steady heap (MiB)", "steady heap MiB", Pair(0)),
         ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
     ],
+};
+
+const THREADS: Part = Part {
+    name: "threads",
+    args: &["--only=threads", "--rounds=3", "--seconds=10"],
+    heading: "Threads",
+    rows: &[
+        ("`consensus`", "consensus"),
+        ("`log`", "log"),
+        ("`apply`", "apply"),
+        ("`backend`", "backend"),
+        ("`compaction`", "compaction"),
+        ("`watch-dispatch`", "watch-dispatch"),
+        ("`peer`, together", "peer"),
+        ("`frontend-N`, together", "frontend"),
+        ("The whole member", "all"),
+    ],
+    columns: &[
+        ("CPU (µs/write)", CPU_PER_WRITE, Ours(1)),
+        ("At writes/s", WRITE_RATE, Ours(0)),
+    ],
+};
+
+/// The puts of one client. [`JOURNAL_FLOOR`] shows the rest of its results.
+const JOURNAL: Part = Part {
+    name: "journal",
+    args: &["--only=journal", "--rounds=3"],
+    heading: "File system and members",
+    rows: &[
+        ("ext4, 1 member", "ext4, one member"),
+        ("XFS, 1 member", "XFS, one member"),
+        ("ext4, 3 members", "ext4, three members"),
+        ("XFS, 3 members", "XFS, three members"),
+    ],
+    columns: &[
+        ("p50 (ms)", "p50 ms", Pair(2)),
+        ("p50 ratio", "p50 ms", Ratio),
+        ("p99 (ms)", "p99 ms", Pair(2)),
+        ("Flushes per put", "flushes/put", Pair(2)),
+        ("Written (KiB/put)", "KiB/put", Pair(1)),
+    ],
+};
+
+const JOURNAL_FLOOR: Part = Part {
+    name: "journal-floor",
+    heading: "One durable append",
+    rows: &[("ext4", "ext4, floor"), ("XFS", "XFS, floor")],
+    columns: &[
+        ("p50 (ms)", "p50 ms", Ours(2)),
+        ("p99 (ms)", "p99 ms", Ours(2)),
+        ("Flushes", "flushes/put", Ours(2)),
+        ("Written (KiB)", "KiB/put", Ours(1)),
+    ],
+    ..JOURNAL
 };
 
 /// The closed loops of etcd's `benchmark` tool.
@@ -233,7 +290,7 @@ const PRESSURE: Part = Part {
 };
 
 /// The cycles of the history section. [`HISTORY_START`] shows the rest of its results.
-pub const HISTORY: Part = Part {
+const HISTORY: Part = Part {
     name: "history",
     args: &["--only=history"],
     heading: "Cycle",
@@ -258,7 +315,7 @@ pub const HISTORY: Part = Part {
 };
 
 /// A second table from the results of [`HISTORY`].
-pub const HISTORY_START: Part = Part {
+const HISTORY_START: Part = Part {
     name: "history-start",
     heading: "Step",
     rows: &[
@@ -276,10 +333,9 @@ const LARGE: Part = Part {
     name: "large",
     args: &[
         "--only=scale",
-        "--ours-only",
         "--filter=large values",
         "--large-values=670000",
-        "--skip-profile",
+        "--maintenance-only",
     ],
     heading: "Step",
     rows: &[
@@ -288,6 +344,19 @@ const LARGE: Part = Part {
         ("`snapshot restore`", "snapshot restore under load"),
         ("New member catches up", "new member under load"),
         ("Defragmentation", "defragmentation under load"),
+    ],
+    columns: &[
+        ("Time (s)", "seconds", Pair(0)),
+        ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
+        ("p99 of puts (ms)", "put p99 ms", Pair(1)),
+        ("Failed puts", "failed puts", Pair(0)),
+    ],
+};
+
+/// The steps of [`LARGE`] that etcd lacks.
+const LARGE_BACKUPS: Part = Part {
+    name: "large-backups",
+    rows: &[
         ("Full backup", "backup under load"),
         ("`backup restore`", "backup restore under load"),
     ],
@@ -297,6 +366,7 @@ const LARGE: Part = Part {
         ("p99 of puts (ms)", "put p99 ms", Ours(1)),
         ("Failed puts", "failed puts", Ours(0)),
     ],
+    ..LARGE
 };
 
 const DEGRADED: Part = Part {

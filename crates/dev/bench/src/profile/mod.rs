@@ -68,7 +68,7 @@ impl Latencies {
 }
 
 /// Returns a quantile in milliseconds.
-fn quantile(samples: &mut [Duration], share: f64) -> Option<f64> {
+pub fn quantile(samples: &mut [Duration], share: f64) -> Option<f64> {
     let at = (share * samples.len().checked_sub(1)? as f64) as usize;
     Some(samples.select_nth_unstable(at).1.as_secs_f64() * 1000.0)
 }
@@ -103,6 +103,17 @@ impl<'a> Generator<'a> {
 
     /// Sends the requests of a period, and waits for all responses and events.
     fn run(&mut self, start: Instant, length: Duration) -> Result<Latencies, Error> {
+        let schedule = Schedule::new(self.objects.nodes);
+        self.follow(schedule.take_while(|(due, _)| *due < length), start, length)
+    }
+
+    /// Like [`Self::run`], for the requests of `schedule`.
+    fn follow(
+        &mut self,
+        schedule: impl Iterator<Item = (Duration, Request)>,
+        start: Instant,
+        length: Duration,
+    ) -> Result<Latencies, Error> {
         let mut latencies = Latencies {
             start,
             length,
@@ -111,8 +122,7 @@ impl<'a> Generator<'a> {
             events: Vec::new(),
             final_events: Vec::new(),
         };
-        let schedule = Schedule::new(self.objects.nodes);
-        let mut schedule = schedule.take_while(|(due, _)| *due < length).peekable();
+        let mut schedule = schedule.peekable();
         let (mut buffer, mut events) = (vec![0; BUFFER_BYTES], Vec::new());
         loop {
             let next = self.send_due(&mut schedule, start.elapsed())?;
@@ -199,18 +209,38 @@ pub fn run(
     length: Duration,
 ) -> Result<Outcome, Error> {
     let endpoints: Vec<_> = members.iter().map(|it| Endpoint::of(it, tls)).collect();
-    Runtime::new()?.block_on(async {
-        objects.grow(&endpoints[0].client().await?, nodes).await?;
-        // Followers may still be applying the new objects.
-        for endpoint in &endpoints {
-            let deadline = Instant::now() + testkit::wait::TIMEOUT;
-            let client = endpoint.client().await?.with_deadline(deadline);
-            client.range(client::get("a")).await?;
-        }
-        Ok::<_, Error>(())
-    })?;
+    grow(&endpoints, objects, nodes)?;
     let mut generator = Generator::connect(&endpoints, objects)?;
     generator.run(Instant::now(), WARM_UP)?;
     let (outcome, usage) = Usage::during(members, || generator.measure(&endpoints[0], length))?;
     Ok(Outcome { usage, ..outcome })
+}
+
+/// Sends the profile's mixture of writes and reads for `length`, as fast as the members respond.
+/// Returns the number of writes.
+pub fn saturate(
+    endpoints: &[Endpoint],
+    objects: &mut Objects,
+    length: Duration,
+) -> Result<usize, Error> {
+    let schedule = Schedule::new(objects.nodes);
+    let mut generator = Generator::connect(endpoints, objects)?;
+    let start = Instant::now();
+    let overdue = schedule
+        .take_while(|_| start.elapsed() < length)
+        .map(|(_, request)| (start.elapsed().saturating_sub(MAX_WAIT), request));
+    Ok(generator.follow(overdue, start, length)?.writes.len())
+}
+
+/// Grows the cluster in `objects` to `nodes`, and waits until all members have the new objects.
+pub fn grow(endpoints: &[Endpoint], objects: &mut Objects, nodes: u32) -> Result<(), Error> {
+    Runtime::new()?.block_on(async {
+        objects.grow(&endpoints[0].client().await?, nodes).await?;
+        for endpoint in endpoints {
+            let deadline = Instant::now() + testkit::wait::TIMEOUT;
+            let client = endpoint.client().await?.with_deadline(deadline);
+            client.range(client::get("a")).await?;
+        }
+        Ok(())
+    })
 }
