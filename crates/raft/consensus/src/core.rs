@@ -7,6 +7,7 @@
 //!
 //! Architecture invariant: nothing here blocks, reads a clock or uses an entropy source.
 
+mod adapted_node;
 mod catch_up;
 mod compaction;
 mod delivery;
@@ -25,8 +26,9 @@ mod timers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::raftpb::{ConfChange, ConfChangeType, ConfState, HardState, Message, Snapshot};
-use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
+use raft::{SnapshotStatus, StateRole, eraftpb};
 
+use self::adapted_node::AdaptedNode;
 use self::catch_up::CatchUp;
 use self::compaction::Retention;
 use self::early_election::EarlyElection;
@@ -85,7 +87,7 @@ struct LeaderState {
 pub struct Core {
     config: Config,
     epoch: u64,
-    node: RawNode<LogStorage>,
+    node: AdaptedNode,
     rng: Rng,
     ticks: u64,
     /// The leadership that was last reported.
@@ -166,12 +168,8 @@ impl Core {
             translate::conf_state_in(&start.conf_state),
         );
         storage.evict(start.evicted_to, 0);
-        let node = RawNode::new(
-            &raft_config(&config, start.applied),
-            storage,
-            &transitions::discard_logger(),
-        )
-        .map_err(|error| Error::Start(error.to_string()))?;
+        let node = AdaptedNode::new(&raft_config(&config, start.applied), storage)
+            .map_err(|error| Error::Start(error.to_string()))?;
         let leadership = Leadership {
             term: node.raft.term,
             ..Leadership::default()
@@ -279,7 +277,7 @@ impl Core {
     pub fn advance_election_ticks(&mut self, ticks: u32) {
         for _ in 0..ticks.min(self.config.election_ticks) {
             if self.node.raft.state != StateRole::Leader && self.may_campaign() {
-                self.node.raft.election_elapsed += 1;
+                self.node.advance_election_timer();
             }
         }
     }
@@ -650,16 +648,6 @@ impl Core {
         Position {
             index: log.last_index(),
             term: log.last_term(),
-        }
-    }
-
-    /// Works around `raft` 0.7, where a stale rejection moves a follower's next index back past its
-    /// match index.
-    fn clamp_next_above_match(&mut self, id: u64) {
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(id)
-            && progress.state == ProgressState::Probe
-        {
-            progress.next_idx = progress.next_idx.max(progress.matched + 1);
         }
     }
 

@@ -15,7 +15,6 @@
 //! conf change that it has not applied has enlarged the cluster. The recovering member therefore
 //! votes for it, and that election takes the place of the first phase.
 
-use raft::ProgressState;
 use raft::eraftpb::{self, MessageType as Type};
 
 use super::Core;
@@ -118,7 +117,7 @@ impl Core {
         }
         let (voters, own) = (self.conf_state().voters, self.config.id);
         let other_voter = (voters == [own, leader] || voters == [leader, own]).then_some(leader);
-        self.node.raft.become_follower(self.node.raft.term, 0);
+        self.node.become_leaderless();
         self.catch_up = Some(CatchUp::new(self.committed(), other_voter, self.rng.bits()));
         self.out.is_log_incomplete = true;
     }
@@ -147,7 +146,7 @@ impl Core {
             Type::MsgAppend if state.checks_appends && reveals_pending_change(message) => {
                 (state.confirmed, state.checks_appends) = (false, false);
                 state.other_voter = None;
-                self.node.raft.become_follower(self.node.raft.term, 0);
+                self.node.become_leaderless();
                 false
             }
             // Raft responds with its own term, which makes a stale leader step down.
@@ -258,7 +257,7 @@ impl Core {
             return;
         }
         (state.confirmed, state.heard_at) = (true, self.ticks);
-        self.node.raft.become_follower(response.term, response.from);
+        self.node.follow_sender(response);
     }
 
     /// Runs the recovery timers, which replace Raft's election timer.
@@ -266,9 +265,9 @@ impl Core {
         let Some(state) = self.catch_up.as_mut().filter(|state| state.confirmed) else {
             return;
         };
-        let (raft, timeout) = (&mut self.node.raft, u64::from(self.config.election_ticks));
-        if raft.leader_id != 0 && self.ticks - state.heard_at > 2 * timeout {
-            raft.become_follower(raft.term, 0);
+        let timeout = u64::from(self.config.election_ticks);
+        if self.node.raft.leader_id != 0 && self.ticks - state.heard_at > 2 * timeout {
+            self.node.become_leaderless();
         }
         if self.lost_in_term == 0 {
             state.lost_since = None;
@@ -280,20 +279,8 @@ impl Core {
                 term = self.lost_in_term,
                 "the leader counts on entries that this member has lost; forcing a new term"
             );
-            raft.become_follower(self.lost_in_term.max(raft.term) + 1, 0);
+            self.node.leave_term(self.lost_in_term);
             (self.lost_in_term, state.lost_since) = (0, None);
-        }
-    }
-
-    /// On the leader, discards what a recovering member has acknowledged and probes its log again.
-    pub(super) fn forget_progress(&mut self, member: u64) {
-        let next = self.node.raft.raft_log.last_index() + 1;
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(member) {
-            progress.matched = 0;
-            if progress.state != ProgressState::Snapshot {
-                progress.become_probe();
-                progress.next_idx = next;
-            }
         }
     }
 }

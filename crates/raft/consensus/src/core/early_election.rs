@@ -121,7 +121,7 @@ impl Core {
             .saturating_sub(raft.election_elapsed);
         self.expects_leader_until = self.ticks + until_timeout as u64;
         // The election timer keeps running, in case the other voters wait for theirs.
-        self.node.raft.leader_id = raft::INVALID_ID;
+        self.node.forget_leader();
         let best = self.best_request().cloned();
         if self.may_campaign()
             && !self.is_unfit_to_lead()
@@ -165,7 +165,7 @@ impl Core {
             if self.own_rank() > rank(&request) {
                 return;
             }
-            self.node.raft.become_follower(term, raft::INVALID_ID);
+            self.node.become_leaderless();
         }
         self.step_raft(request);
     }

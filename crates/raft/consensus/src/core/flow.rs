@@ -72,7 +72,7 @@ impl Core {
         } else {
             count
         };
-        self.node.raft.adjust_max_inflight_msgs(follower, limit);
+        self.node.limit_appends_in_flight(follower, limit);
     }
 
     /// Updates a follower's window for its acknowledgement of `index`, before `raft` sees that.
@@ -98,8 +98,8 @@ impl Core {
     /// Steps a heartbeat response. It triggers an append, in case one was lost, at most once per
     /// tick. A probe can be large, so it is repeated at most twice per election timeout.
     pub(super) fn step_heartbeat_response(&mut self, message: eraftpb::Message) {
-        let (raft, from) = (&mut self.node.raft, message.from);
-        let (Some(leader), Some(progress)) = (&mut self.leader, raft.mut_prs().get_mut(from))
+        let from = message.from;
+        let (Some(leader), Some(progress)) = (&mut self.leader, self.node.raft.prs().get(from))
         else {
             return self.step_raft(message);
         };
@@ -117,39 +117,11 @@ impl Core {
         if is_due && !progress.ins.full() {
             return self.step_raft(message);
         }
-        // `raft` sends nothing to a follower in this state.
-        let saved = (progress.state, progress.paused);
-        progress.state = ProgressState::Snapshot;
-        self.step_raft(message);
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(from) {
-            (progress.state, progress.paused) = saved;
-        }
+        let stepped = self.node.step_without_append(message);
+        self.finish_step(stepped);
         if is_due {
-            self.send_empty_append(from);
+            self.node.send_empty_append(from);
         }
-    }
-
-    /// Sends an append without entries after a full window. The follower rejects it if part of the
-    /// window was lost.
-    fn send_empty_append(&mut self, to: u64) {
-        let raft = &mut self.node.raft;
-        let Some(index) = raft.prs().get(to).map(|progress| progress.next_idx - 1) else {
-            return;
-        };
-        let Ok(log_term @ 1..) = raft.raft_log.term(index) else {
-            // The follower needs a snapshot.
-            return self.node.report_unreachable(to);
-        };
-        raft.msgs.push(eraftpb::Message {
-            msg_type: eraftpb::MessageType::MsgAppend,
-            to,
-            from: raft.id,
-            term: raft.term,
-            log_term,
-            index,
-            commit: raft.raft_log.committed,
-            ..Default::default()
-        });
     }
 
     /// Requests the evicted entries that followers are ready to receive.
@@ -196,19 +168,11 @@ impl Core {
     /// Sends a follower the entries that were read for it, or a snapshot if the WAL has none.
     pub(super) fn send_read_back(&mut self, read: &LogRead, entries: Vec<eraftpb::Entry>) {
         self.read_deadlines.remove(&read.member);
-        let Some(last) = entries.last().map(|entry| entry.index) else {
-            return self.give_up_on_entry(read.member, read.indexes.start);
-        };
-        self.node.mut_store().read_back = entries;
-        let is_ready = |progress: &raft::Progress| {
-            !progress.is_paused() && (read.indexes.start..=last).contains(&progress.next_idx)
-        };
-        while self.node.raft.state == StateRole::Leader
-            && self.node.raft.prs().get(read.member).is_some_and(is_ready)
-        {
-            self.node.raft.send_append(read.member);
+        if entries.is_empty() {
+            self.give_up_on_entry(read.member, read.indexes.start);
+        } else {
+            self.node.send_evicted(read.member, entries);
         }
-        self.node.mut_store().read_back = Vec::new();
     }
 
     /// Compacts the entry that could not be read. The follower's next heartbeat response then
@@ -220,12 +184,6 @@ impl Core {
         // The entries after an older snapshot may be just as unavailable.
         self.offer_snapshot(self.node.raft.raft_log.applied);
         self.compact_to(index);
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(follower)
-            && progress.next_idx == index
-        {
-            progress.become_probe();
-            progress.next_idx = index;
-            progress.pause();
-        }
+        self.node.pause_at(follower, index);
     }
 }

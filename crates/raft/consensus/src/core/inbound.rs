@@ -85,9 +85,15 @@ impl Core {
     }
 
     pub(super) fn step_raft(&mut self, message: eraftpb::Message) {
+        let stepped = self.node.step(message);
+        self.finish_step(stepped);
+    }
+
+    /// Follows up on a message that `raft` has stepped.
+    pub(super) fn finish_step(&mut self, stepped: raft::Result<()>) {
         // An error means a dropped message: a response from an unknown member, or a proposal
         // without a leader.
-        if let Err(error) = self.node.step(message) {
+        if let Err(error) = stepped {
             tracing::debug!(target: "raft", %error, "message dropped");
         }
         self.track_role();
@@ -99,10 +105,8 @@ impl Core {
     fn handle_forwarded_proposal(&mut self, mut message: eraftpb::Message) {
         // On a full link, a follower's responses queue behind its proposals for seconds. It forwards
         // only to a leader that it hears, so the proposals show as well that it still follows.
-        if self.node.raft.state == StateRole::Leader
-            && let Some(progress) = self.node.raft.mut_prs().get_mut(message.from)
-        {
-            progress.recent_active = true;
+        if self.node.raft.state == StateRole::Leader {
+            self.node.mark_active(message.from);
         }
         for mut entry in message.take_entries() {
             (entry.term, entry.index) = (0, 0);
@@ -135,7 +139,7 @@ impl Core {
         // A member that has lost part of its log may have forgotten a later term too, so its request confirms nothing.
         let is_recovering = is_recovery_request(&context);
         if is_recovering {
-            self.forget_progress(from);
+            self.node.forget_progress(from);
         }
         let request = RemoteRead { from, context };
         if !is_recovering && self.confirms_leader(from) {
@@ -248,9 +252,7 @@ impl Core {
         if self.removed_leader() {
             // Stepping could commit, which panics (see `removed_leader`). The sender still counts
             // as active.
-            if let Some(progress) = self.node.raft.mut_prs().get_mut(from) {
-                progress.recent_active = true;
-            }
+            self.node.mark_active(from);
             return Ok(());
         }
         if message.reject && self.is_stale_rejection(&mut message) {
@@ -260,7 +262,7 @@ impl Core {
             self.on_acknowledged(from, message.index);
         }
         self.step_raft(message);
-        self.clamp_next_above_match(from);
+        self.node.clamp_next_above_match(from);
         Ok(())
     }
 
@@ -268,7 +270,7 @@ impl Core {
     /// etcd never probes below the match index; `raft` 0.7 does, and may send a needless snapshot.
     /// If only the hint is too low, it is raised.
     fn is_stale_rejection(&mut self, message: &mut eraftpb::Message) -> bool {
-        let raft = &mut self.node.raft;
+        let raft = &self.node.raft;
         let hint = if message.log_term > 0 {
             raft.raft_log
                 .find_conflict_by_term(message.reject_hint, message.log_term)
@@ -276,19 +278,17 @@ impl Core {
         } else {
             message.reject_hint
         };
-        let Some(progress) = raft.mut_prs().get_mut(message.from) else {
+        let Some(progress) = raft.prs().get(message.from) else {
             return false;
         };
         if progress.state != ProgressState::Probe {
             return false;
         }
         if message.index <= progress.matched {
-            progress.recent_active = true;
-            let expected = progress.next_idx == message.index + 1;
-            if expected {
-                progress.next_idx = progress.matched + 1;
-                progress.resume();
-                raft.send_append(message.from);
+            let is_expected = progress.next_idx == message.index + 1;
+            self.node.mark_active(message.from);
+            if is_expected {
+                self.node.probe_after_match(message.from);
             }
             return true;
         }

@@ -258,11 +258,7 @@ impl Core {
         if entries.is_empty() {
             return;
         }
-        let mut message = eraftpb::Message::default();
-        message.set_msg_type(eraftpb::MessageType::MsgPropose);
-        message.from = self.config.id;
-        message.set_entries(entries.into());
-        if let Err(error) = self.node.raft.step(message) {
+        if let Err(error) = self.node.propose(entries) {
             // `can_propose` rules this out. Should it happen, the requests time out.
             tracing::warn!(target: "raft", %error, "proposals dropped");
         }

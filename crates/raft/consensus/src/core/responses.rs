@@ -76,7 +76,7 @@ impl Core {
             (is_same && (announces_commit || is_recent_duplicate), last)
         };
         if is_redundant {
-            self.node.raft.msgs.pop();
+            self.node.drop_last_message();
         } else {
             *last = sent;
         }

@@ -9,8 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use raft::eraftpb::{self, MessageType as Type};
+use raft::eraftpb;
 
 use super::Core;
 
@@ -49,12 +48,9 @@ impl Core {
         if !self.may_begin_round() {
             return;
         }
-        for message in &mut self.node.raft.msgs {
-            if message.msg_type == Type::MsgHeartbeat && split_stamp(&message.context).is_none() {
-                let parts = [&message.context[..], &[STAMP_TAG], &stamp.to_be_bytes()];
-                message.context = Bytes::from(parts.concat());
-            }
-        }
+        let suffix = [&[STAMP_TAG][..], &stamp.to_be_bytes()].concat();
+        self.node
+            .extend_heartbeat_contexts(&suffix, |context| split_stamp(context).is_none());
         self.count_answer(self.config.id, stamp);
     }
 

@@ -60,8 +60,7 @@ impl Core {
         self.extension.granted = granted.min(limit);
         if self.extension.used < self.extension_ticks() && self.next_tick_gives_up() {
             self.extension.used += 1;
-            let elapsed = &mut self.node.raft.election_elapsed;
-            *elapsed = elapsed.saturating_sub(1);
+            self.node.delay_election_timer();
         }
     }
 
@@ -107,8 +106,6 @@ impl Core {
         if raft.state == StateRole::Follower && self.is_unfit_to_lead() {
             self.election_timeout.0 = 2 * ticks;
         }
-        self.node
-            .raft
-            .set_randomized_election_timeout(self.election_timeout.0);
+        self.node.set_election_timeout(self.election_timeout.0);
     }
 }
