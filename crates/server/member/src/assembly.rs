@@ -4,9 +4,8 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::Sender;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use apply::StateMachine;
 use bootstrap::Boot;
@@ -32,10 +31,9 @@ use crate::files::Files;
 use crate::leadership::Leadership;
 use crate::leases::Leases;
 use crate::local_data::LocalData;
+use crate::log::{Log, LogParts};
 use crate::member::Pools;
 use crate::network::RaftTransport;
-use crate::propose::proposer::Proposer;
-use crate::propose::read_rounds::ReadRounds;
 use crate::rpc::inspect::Inspections;
 use crate::serving::Serving;
 use crate::snapshot::receive::SnapshotReceiver;
@@ -43,10 +41,7 @@ use crate::snapshot::save::Snapshots;
 use crate::space::Space;
 use crate::tasks::background::{self, Signals};
 use crate::write_gate::WriteGate;
-use crate::{
-    DiskReadPool, IdGenerator, LargeRangePool, Member, Network, PeerSink, PendingReads, Runtime,
-    Settings,
-};
+use crate::{DiskReadPool, LargeRangePool, Member, Network, PeerSink, Runtime, Settings};
 
 /// Wraps an error in a generic startup failure.
 pub(crate) fn failed(error: impl std::fmt::Display) -> StartError {
@@ -315,16 +310,19 @@ impl MemberParts<'_> {
     ) -> Result<(Arc<Member>, StateMachine), StartError> {
         let epoch = self.env.runtime.now();
         let space = self.measure_space(raft.wal_min_free_bytes);
-        let read_rounds = Arc::new(ReadRounds {
-            reads: Arc::<PendingReads>::default(),
+        let log = Log::new(LogParts {
             node: raft.node.clone(),
-            runtime: Arc::clone(&self.env.runtime),
+            applied: raft.applied,
+            baseline: self.baseline(identity.server_version),
+            serving: Arc::clone(&raft.serving),
+            settings: &self.settings,
+            env: &self.env,
+            epoch,
         });
-        let proposer = self.proposer(identity, &raft.node, epoch);
         let (env, state) = (self.env, self.state);
         let leases = Leases::new(
             state.lessor,
-            raft.node.clone(),
+            raft.node,
             Arc::clone(&env.runtime),
             epoch,
             self.settings.limits.election_timeout,
@@ -335,8 +333,7 @@ impl MemberParts<'_> {
             limits: self.settings.limits,
             release: identity.server_version,
             intervals: self.settings.intervals,
-            proposer,
-            node: raft.node,
+            log,
             backend: Arc::clone(&state.backend),
             store: state.store,
             maintenance: state.maintenance,
@@ -354,11 +351,8 @@ impl MemberParts<'_> {
             files: self.files,
             events: env.events,
             signals: raft.signals,
-            reads: Arc::clone(&read_rounds.reads),
-            read_rounds,
             metrics: env.metrics,
             epoch,
-            applied: AtomicU64::new(raft.applied),
             serving: raft.serving,
             local_data: raft.local_data,
             leadership: Leadership::default(),
@@ -384,16 +378,14 @@ impl MemberParts<'_> {
         space
     }
 
-    fn proposer(&self, identity: &membership::Settings, node: &Node, epoch: Instant) -> Proposer {
-        let ids = IdGenerator::new(identity.local_id, self.settings.first_request_id);
-        let (release, oldest) = (identity.server_version, self.oldest_release);
+    fn baseline(&self, release: Version) -> Baseline {
+        let oldest = self.oldest_release;
         let initial = if self.upgrades_at_once {
             release
         } else {
             oldest
         };
-        let baseline = Baseline::new(initial, oldest, release);
-        Proposer::new(node, ids, self.settings.limits, &self.env, epoch, baseline)
+        Baseline::new(initial, oldest, release)
     }
 }
 

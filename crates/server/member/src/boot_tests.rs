@@ -23,9 +23,9 @@ use peer_transport::{Dialer, PlainDialer};
 use primitives::Mutex;
 
 use crate::Event;
+use crate::log::pending::Proposed;
 use crate::observers::DiskObserver;
 use crate::os::{Inputs, ThreadedMember};
-use crate::propose::pending::Proposed;
 
 fn real_fs() -> Arc<dyn Fs> {
     Arc::new(RealFs)
@@ -604,7 +604,7 @@ fn stop_during_conf_change_keeps_members_and_conf_state_consistent() {
             member: learner,
             as_learner: true,
         };
-        let node = &member.running.member.node;
+        let node = member.running.member.node();
         node.propose_conf_change(change.encode(77), consensus::Handoff::default())
             .unwrap();
         for id in 100..120 {
@@ -693,24 +693,27 @@ fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
         let (data, request) = foreign_put(id, "mine");
         let proposed = Proposed::Request(data.clone(), request);
         let wait = member
-            .proposer
-            .pending
+            .log
+            .pending()
             .register(id, proposed, Instant::now())
             .0;
         let foreign = Proposal::new(0, foreign_put(id, "foreign").0);
-        member.node.propose(vec![foreign]).unwrap();
+        member.node().propose(vec![foreign]).unwrap();
         let update = membership::Change::Update {
             id: member.id,
             peer_urls: urls,
         };
         member
-            .node
+            .node()
             .propose_conf_change(update.encode(id), consensus::Handoff::default())
             .unwrap();
         // This entry follows both and has its own request ID, so its response shows that they were
         // applied.
         member.member_update(member.id, Vec::new()).await.unwrap();
-        member.node.propose(vec![Proposal::new(id, data)]).unwrap();
+        member
+            .node()
+            .propose(vec![Proposal::new(id, data)])
+            .unwrap();
         match wait.await.outcome {
             Ok(apply::Response::Put(put)) => assert_eq!(put.header.unwrap().revision, 3),
             other => panic!("{other:?}"),
@@ -730,7 +733,7 @@ fn last_member_rejects_its_removal_as_request_and_as_log_entry() {
     assert_eq!(result, Err(api::Error::MemberNotEnoughStarted));
     let removal = membership::Change::Remove(member.id).encode(5);
     member
-        .node
+        .node()
         .propose_conf_change(removal, consensus::Handoff::default())
         .unwrap();
     started.put("after");
@@ -860,7 +863,7 @@ fn write_of_a_certificate_user_survives_a_concurrent_auth_enable() {
             .await
             .unwrap();
         let put = foreign_put(0, "k").1.op;
-        member.proposer.propose(info, put, None).await.unwrap();
+        member.log.propose(info, put, None).await.unwrap();
     });
     started.stop();
 }

@@ -84,9 +84,9 @@ impl Member {
             self.on_new_leader(change);
         } else if change.now.leader != change.before.leader {
             self.leadership.lock().lost = Some((change.before, self.runtime.now()));
-            self.proposer.route.lose();
+            self.log.on_route_lost();
         }
-        self.proposer.availability_changed.notify_waiters();
+        self.log.notify_availability();
         self.leases.wake_renewals();
         self.leadership.current.send_replace(change.now);
     }
@@ -108,7 +108,7 @@ impl Member {
             && ![0, self.id, leader].contains(&former.leader);
         times.replaced = (is_failover && self.limits.fast_failover).then_some(former);
         drop(times);
-        self.on_route_found(outage);
+        self.log.on_route_found(outage);
     }
 
     /// Subscribes to changes of leader, role and term.
@@ -122,8 +122,8 @@ impl Member {
         self.spawn(|member| async move {
             let mut delay = FIRST_CAMPAIGN_DELAY;
             while delay < member.limits.election_timeout
-                && member.node.leader() == 0
-                && member.node.campaign().is_ok()
+                && member.node().leader() == 0
+                && member.node().campaign().is_ok()
             {
                 member.runtime.sleep(delay).await;
                 delay *= 2;
@@ -141,7 +141,7 @@ impl Member {
         if during_election {
             return api::Error::TimeoutLeaderFail;
         }
-        let leader = self.node.leader();
+        let leader = self.node().leader();
         let connected = if leader == 0 {
             true
         } else if leader == self.id {
@@ -176,9 +176,9 @@ impl Member {
         &self,
         request: impl Future<Output = T>,
     ) -> Option<T> {
-        let leader = self.node.leader();
+        let leader = self.node().leader();
         let leader_changed = async {
-            while self.node.leader() == leader && !self.is_stopping() {
+            while self.node().leader() == leader && !self.is_stopping() {
                 self.runtime.sleep(LEADER_POLL_INTERVAL).await;
             }
         };
@@ -195,13 +195,13 @@ impl Member {
     /// The result must not be cached: pausing a virtual machine also pauses its clock, so the
     /// member cannot measure how old the result is.
     pub(crate) async fn confirm_leadership(&self) -> bool {
-        let term = self.node.term();
-        let still_leads = || self.is_leader() && self.node.term() == term;
+        let term = self.node().term();
+        let still_leads = || self.is_leader() && self.node().term() == term;
         if !still_leads() {
             return false;
         }
         // A deposed leader may never finish the round.
-        let deposed = self.proposer.wait_until(|| !still_leads());
+        let deposed = self.log.wait_until(|| !still_leads());
         let outcome = tokio::select! {
             biased;
             outcome = self.linearizable() => outcome,

@@ -1,6 +1,7 @@
 //! A cluster member: its shared state, its background tasks, and its client and peer APIs.
 //!
-//! [`Member`] is what all frontends share. `applying` is the only writer of the replicated state,
+//! [`Member`] is what all frontends share, and `log` is its way to Raft.
+//! `applying` is the only writer of the replicated state,
 //! and `tasks` has the periodic tasks. [`Loaded`] assembles them with the [`extension`]s.
 //! [`os::ThreadedMember`] runs the result on real threads and sockets, and crate `sim` runs it on
 //! simulated clocks, disks and networks.
@@ -26,6 +27,7 @@ mod files;
 mod leadership;
 mod leases;
 mod local_data;
+mod log;
 mod member;
 mod network;
 mod observers;
@@ -49,18 +51,15 @@ pub use applying::scheduling::ApplyThread;
 pub use assembly::{Environment, Loaded, StartHub, Started};
 pub use event::Event;
 pub use leadership::LeaderReceiver;
+pub use log::waiter::Wakeups;
 pub use member::Member;
 pub use network::{Network, PeerFuture};
 pub use observers::{COMMIT_FAILED, DiskObserver, WAL_FAILED};
-pub use propose::waiter::Wakeups;
 pub use runtime::Runtime;
 pub use serving::log_serving_status;
 pub use settings::{Intervals, Limits, Settings};
 
+use log::waiter::WakeBatch;
 use peers::PeerSink;
-use propose::ids::IdGenerator;
-use propose::pending::Pending;
-use propose::read_index::PendingReads;
-use propose::waiter::WakeBatch;
 use tasks::disk_read_pool::DiskReadPool;
 use tasks::large_range_pool::LargeRangePool;

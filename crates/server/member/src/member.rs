@@ -1,7 +1,7 @@
 //! Member state shared by all threads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -21,14 +21,13 @@ use crate::files::Files;
 use crate::leadership::Leadership;
 use crate::leases::Leases;
 use crate::local_data::LocalData;
+use crate::log::{Log, Read};
 use crate::peer_api::PeerService;
-use crate::propose::proposer::Proposer;
-use crate::propose::read_rounds::ReadRounds;
 use crate::rpc::inspect::Inspections;
 use crate::serving::Serving;
 use crate::space::Space;
 use crate::tasks::background::Signals;
-use crate::{DiskReadPool, Intervals, LargeRangePool, Limits, Network, PendingReads, Runtime};
+use crate::{DiskReadPool, Intervals, LargeRangePool, Limits, Network, Runtime};
 
 /// A cluster member, as used by its frontends.
 pub struct Member {
@@ -43,14 +42,10 @@ pub struct Member {
     pub(crate) intervals: Intervals,
 
     // The log.
-    pub(crate) node: consensus::Node,
-    pub(crate) proposer: Proposer,
-    pub(crate) reads: Arc<PendingReads>,
-    pub(crate) read_rounds: Arc<ReadRounds>,
+    pub(crate) log: Log,
     pub(crate) leadership: Leadership,
 
     // The replicated state, which only the applier writes.
-    pub(crate) applied: AtomicU64,
     pub(crate) store: Arc<mvcc::Store>,
     pub(crate) maintenance: mvcc::Maintenance,
     pub(crate) backend: Arc<backend::Backend>,
@@ -107,7 +102,7 @@ impl Member {
 
     /// Returns the Raft node.
     pub fn node(&self) -> &consensus::Node {
-        &self.node
+        self.log.node()
     }
 
     /// Spawns a background task.
@@ -135,11 +130,7 @@ impl Member {
 
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_applied(&self, index: u64) {
-        self.applied.store(index, Ordering::Release);
+        self.log.applied()
     }
 
     /// Returns whether the member is shutting down.
@@ -190,25 +181,16 @@ impl Member {
         let header = header.get_or_insert_default();
         header.cluster_id = self.cluster_id;
         header.member_id = self.id;
-        header.raft_term = self.node.term();
+        header.raft_term = self.node().term();
         if header.revision == 0 {
             header.revision = self.store.current_revision();
         }
     }
 
-    /// Counts and logs a read that timed out waiting for its read index.
-    pub(crate) fn record_slow_read(&self) {
-        self.metrics.server.slow_read_indexes.inc();
-        tracing::warn!(
-            timeout = %go_compat::GoDuration(self.limits.request_timeout),
-            "timed out waiting for read index response (local node might have slow network)"
-        );
-    }
-
     /// Proposes a request on the member's own behalf and waits until it is applied locally.
     pub(crate) async fn propose(&self, op: Op) -> Result<Response, api::Error> {
-        self.wait_until_can_propose(&op).await?;
-        self.proposer.propose(None, op, None).await
+        self.log.wait_until_can_propose(&op).await?;
+        self.log.propose(None, op, None).await
     }
 
     /// Proposes a request on behalf of `caller` and waits until it is applied locally.
@@ -217,7 +199,7 @@ impl Member {
         caller: &Caller,
         op: Op,
     ) -> Result<Response, api::Error> {
-        self.wait_until_can_propose(&op).await?;
+        self.log.wait_until_can_propose(&op).await?;
         self.check_quarantine(caller)?;
         if let Some(guard) = self
             .extensions
@@ -231,7 +213,7 @@ impl Member {
             Box::pin(self.read_permitted(check, judge)).await??;
         }
         let info = self.identify_proposer(caller, &op).await?;
-        self.proposer.propose(info, op, None).await
+        self.log.propose(info, op, None).await
     }
 
     /// Proposes a decision that this member took as the leader of `term`, and waits until it is
@@ -241,13 +223,13 @@ impl Member {
         term: u64,
         op: Op,
     ) -> Result<Response, api::Error> {
-        self.check_can_propose(&op)?;
+        self.log.check_can_propose(&op)?;
         let info = match op {
             // The attached keys may belong to any user.
             Op::LeaseRevoke(_) => self.identify_proposer(&Caller::Root, &op).await?,
             _ => None,
         };
-        self.proposer.propose(info, op, Some(term)).await
+        self.log.propose(info, op, Some(term)).await
     }
 
     async fn identify_proposer(
@@ -255,80 +237,19 @@ impl Member {
         caller: &Caller,
         op: &Op,
     ) -> Result<Option<auth::AuthInfo>, api::Error> {
-        if self.proposer.baseline.needs_checks() {
+        if self.log.baseline().needs_checks() {
             Box::pin(gate::check_before_proposing(self, caller, op)).await
         } else {
             self.identify(caller).await
         }
     }
 
-    /// Delays a proposal while too many entries wait to be applied.
-    async fn wait_until_can_propose(&self, op: &Op) -> Result<(), api::Error> {
-        let check = || self.check_can_propose(op);
-        match check() {
-            Err(api::Error::TooManyRequests) => {}
-            result => return result,
-        }
-        let bytes = match op {
-            Op::Put(put) => prost::Message::encoded_len(put),
-            Op::DeleteRange(delete) => prost::Message::encoded_len(delete),
-            Op::Txn(txn) => prost::Message::encoded_len(txn),
-            _ => 0,
-        };
-        Box::pin(crate::propose::overload::retry(
-            &*self.runtime,
-            bytes,
-            check,
-        ))
-        .await
-    }
-
-    fn check_can_propose(&self, op: &Op) -> Result<(), api::Error> {
-        if self.is_stopping() {
-            return Err(api::Error::Stopped);
-        }
-        self.proposer.check_backlog(op, self.applied())
-    }
-
     /// Waits until everything that was committed when the call began is applied locally.
     pub(crate) async fn linearizable(&self) -> Result<(), api::Error> {
-        if self.is_stopping() {
-            return Err(api::Error::Stopped);
-        }
-        // A sole voter is its own quorum, so its commit index is the read index.
-        if let Some(index) = self.node.read_index_now() {
-            return match self.reads.wait_applied(index, || self.applied()) {
-                None => Ok(()),
-                Some(wait) => wait.await,
-            };
-        }
-        if !self.proposer.baseline.has_read_index() {
-            return Box::pin(gate::read_through_log(self)).await;
-        }
-        let wait = self.reads.join();
-        wait.submit_later(&self.read_rounds);
-        wait.await
-    }
-
-    /// Waits, for at most `limit`, until the current commit index is applied locally.
-    pub(crate) async fn wait_applied_committed(&self, limit: Duration) -> Result<(), api::Error> {
-        let index = self.node.status().committed;
-        self.wait_applied_for(index, limit).await
-    }
-
-    /// Waits, for at most `limit`, until `index` is applied locally.
-    pub(crate) async fn wait_applied_for(
-        &self,
-        index: u64,
-        limit: Duration,
-    ) -> Result<(), api::Error> {
-        match self.reads.wait_applied(index, || self.applied()) {
-            None => Ok(()),
-            Some(wait) => self
-                .runtime
-                .timeout(limit, wait)
-                .await
-                .unwrap_or(Err(api::Error::TimeoutWaitAppliedIndex)),
+        match self.log.begin_read()? {
+            Read::Current => Ok(()),
+            Read::After(wait) => wait.await,
+            Read::NeedsProposal => Box::pin(gate::read_through_log(self)).await,
         }
     }
 
@@ -345,6 +266,7 @@ impl Member {
             // A peer's rejection can overtake the commit of the removal, whose client awaits a response.
             member.runtime.sleep(member.intervals.leave / 4).await;
             let _ = member
+                .log
                 .wait_applied_committed(member.limits.request_timeout)
                 .await;
             member.fail_requests();
@@ -352,10 +274,9 @@ impl Member {
     }
 
     fn fail_requests(&self) {
-        self.proposer.pending.fail_all(&api::Error::Stopped);
-        self.reads.fail_all(&api::Error::Stopped);
+        self.log.fail_requests();
         self.leases.wake_renewals();
-        self.proposer.availability_changed.notify_waiters();
+        self.log.notify_availability();
     }
 
     /// Stops Raft, the background tasks and the watchers. Appended entries are made durable.
@@ -363,7 +284,7 @@ impl Member {
         self.begin_stop();
         self.signals.stop.notify_one();
         self.hub.shutdown();
-        self.node.stop();
+        self.node().stop();
         self.leadership.end();
     }
 
@@ -385,7 +306,7 @@ impl Member {
         if self.alarms.no_space() && self.alarms.list().iter().any(mine) {
             return;
         }
-        self.proposer.propose_internal(Op::Alarm(AlarmRequest {
+        self.log.propose_internal(Op::Alarm(AlarmRequest {
             action: AlarmAction::Activate as i32,
             member_id: self.id,
             alarm: AlarmType::Nospace as i32,

@@ -143,7 +143,7 @@ impl Member {
     /// Returns the leader's peer URLs, or `None` if this member is the leader or no leader is
     /// known.
     pub(crate) fn leader_urls(&self) -> Option<Vec<String>> {
-        let leader = self.node.leader();
+        let leader = self.node().leader();
         if leader == 0 || leader == self.id {
             return None;
         }
@@ -191,7 +191,7 @@ impl Member {
     /// Returns the connected voter with the longest log that still responds and applies. Ties go to
     /// the one that has been connected the longest, which is etcd's only criterion.
     async fn successor(&self) -> Option<u64> {
-        let (progress, peers) = (self.node.progress().ok()?, self.others());
+        let (progress, peers) = (self.node().progress().ok()?, self.others());
         let mut voters: Vec<_> = peers
             .iter()
             .filter_map(|peer| {
@@ -206,7 +206,7 @@ impl Member {
                 == Some(true)
             {
                 // A voter that receives no entries has none to apply either.
-                let progress = self.node.progress().ok()?;
+                let progress = self.node().progress().ok()?;
                 if progress
                     .iter()
                     .any(|it| it.id == peer.id && it.matched >= longest)
@@ -221,7 +221,7 @@ impl Member {
     /// Transfers leadership before a stop, to an up-to-date voter.
     pub async fn hand_over_leadership(&self) {
         let id = Hex(self.id);
-        let leader = self.node.leader();
+        let leader = self.node().leader();
         if leader != self.id || self.membership().local().is_none() {
             tracing::info!(
                 "local-member-id" = %id,

@@ -112,7 +112,7 @@ pub(crate) async fn lacks_leader(member: &Member, needs_vote: bool) -> bool {
         .sleep(2 * member.limits.election_timeout)
         .await;
     while !member.is_stopping() && !member.serving.is_published() {
-        let status = member.node.status();
+        let status = member.node().status();
         let is_voter = member
             .membership()
             .local()

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use api::raftpb::Entry;
 use bootstrap::StartError;
-use consensus::{Events, Leadership, LeadershipChange, ReadError, ReadOutcome};
+use consensus::{Events, Leadership, LeadershipChange, ReadOutcome};
 use primitives::Mutex;
 
 use crate::Event;
@@ -81,14 +81,14 @@ impl Events for ConsensusHooks {
     fn proposals_refused(&self, ids: &[u64]) {
         if let Some(member) = self.member.get() {
             for id in ids {
-                member.proposer.pending.reject(*id, api::Error::NotLeader);
+                member.log.pending().reject(*id, api::Error::NotLeader);
             }
         }
     }
 
     fn stuck_changed(&self, _stuck: bool) {
         if let Some(member) = self.member.get() {
-            member.proposer.availability_changed.notify_waiters();
+            member.log.notify_availability();
         }
     }
 
@@ -125,34 +125,8 @@ pub(crate) struct ReadIndexHook(pub Arc<ConsensusHooks>);
 
 impl consensus::ReadSink for ReadIndexHook {
     fn read_done(&self, outcome: ReadOutcome) {
-        let Some(member) = self.0.member.get() else {
-            return;
-        };
-        if outcome.result.is_ok() {
-            member.on_route_confirmed();
-        }
-        for number in outcome.ids {
-            let now = member.runtime.now();
-            let next = match outcome.result {
-                Ok(index) => member
-                    .reads
-                    .round_confirmed(number, index, || member.applied(), now),
-                Err(error) => {
-                    let error = match error {
-                        ReadError::LeaderChanged => {
-                            member.metrics.server.read_indexes_failed.inc();
-                            api::Error::LeaderChanged
-                        }
-                        ReadError::TimedOut => {
-                            member.record_slow_read();
-                            api::Error::Timeout
-                        }
-                        ReadError::Stopped => api::Error::Stopped,
-                    };
-                    member.reads.round_failed(Some(number), &error, now)
-                }
-            };
-            member.read_rounds.start(next);
+        if let Some(member) = self.0.member.get() {
+            member.log.finish_rounds(outcome);
         }
     }
 }

@@ -66,7 +66,7 @@ fn is_cheap(member: &Member, entry: &Entry) -> bool {
     let data = &entry.data;
     entry.r#type == EntryType::Normal as i32
         && (1..=MAX_INLINE_BYTES).contains(&data.len())
-        && (member.proposer.pending.is_short(data)
+        && (member.log.pending().is_short(data)
             || Request::decode(data).is_ok_and(|request| request.op.is_small()))
 }
 

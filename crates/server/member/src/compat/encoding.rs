@@ -11,7 +11,8 @@ use membership::{LegacyRequest, Version};
 use pb::compare::{CompareResult, CompareTarget};
 use pb::request_op::Request as RequestOp;
 
-use crate::propose::proposer::Proposer;
+use super::Baseline;
+use crate::Runtime;
 
 /// How long an unsupported request waits for the cluster version to rise. The leader raises it
 /// shortly after the last old member is gone.
@@ -30,21 +31,29 @@ fn feature(is_used: bool, since: Version, name: &'static str) -> Option<Feature>
     is_used.then_some(Feature { since, name })
 }
 
-impl Proposer {
+impl Baseline {
     /// Encodes a request in a form that all members understand.
-    pub(crate) async fn encode(&self, request: &Request) -> Result<Bytes, api::Error> {
-        if self.baseline.is_old() {
+    pub(crate) async fn encode(
+        &self,
+        request: &Request,
+        runtime: &(dyn Runtime + 'static),
+    ) -> Result<Bytes, api::Error> {
+        if self.is_old() {
             // Boxed, because this is rare and would enlarge the future of every request.
-            return Box::pin(self.encode_for_baseline(request)).await;
+            return Box::pin(self.encode_for_baseline(request, runtime)).await;
         }
         Ok(apply::encode(request))
     }
 
-    async fn encode_for_baseline(&self, request: &Request) -> Result<Bytes, api::Error> {
+    async fn encode_for_baseline(
+        &self,
+        request: &Request,
+        runtime: &(dyn Runtime + 'static),
+    ) -> Result<Bytes, api::Error> {
         if let Some(feature) = newest_feature(&request.op) {
-            self.require(feature.since, feature.name).await?;
+            self.require(feature.since, feature.name, runtime).await?;
         }
-        let legacy = as_v2_request(&request.op).filter(|_| self.baseline.get() < Version::V3_5);
+        let legacy = as_v2_request(&request.op).filter(|_| self.get() < Version::V3_5);
         Ok(legacy.map_or_else(
             || apply::encode(request),
             |legacy| legacy.encode(request.id).into(),
@@ -52,19 +61,24 @@ impl Proposer {
     }
 
     /// Fails unless the baseline is at least `since`, or gets there shortly.
-    pub(super) async fn require(&self, since: Version, feature: &str) -> Result<(), api::Error> {
-        let began = self.runtime.now();
-        while self.baseline.get() < since {
-            if self.baseline.release < since || self.runtime.since(began) > UPGRADE_TIMEOUT {
+    pub(super) async fn require(
+        &self,
+        since: Version,
+        feature: &str,
+        runtime: &(dyn Runtime + 'static),
+    ) -> Result<(), api::Error> {
+        let began = runtime.now();
+        while self.get() < since {
+            if self.release < since || runtime.since(began) > UPGRADE_TIMEOUT {
                 tracing::warn!(
                     feature,
                     "required-version" = since.short(),
-                    "cluster-version" = self.baseline.get().short(),
+                    "cluster-version" = self.get().short(),
                     "rejected a request that the cluster version does not support"
                 );
                 return Err(api::Error::NotCapable);
             }
-            self.runtime.sleep(UPGRADE_POLL_INTERVAL).await;
+            runtime.sleep(UPGRADE_POLL_INTERVAL).await;
         }
         Ok(())
     }

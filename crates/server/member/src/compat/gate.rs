@@ -65,7 +65,7 @@ pub(crate) async fn check_before_proposing(
 /// that happens to nested transactions, and to everything that an active alarm does not reject.
 /// A lagging member may not even know of the alarm, or that authentication is enabled.
 fn may_go_unchecked(member: &Member, caller: &Caller, op: &Op) -> bool {
-    if !member.proposer.baseline.has_unchecked_entries() || matches!(caller, Caller::Root) {
+    if !member.log.baseline().has_unchecked_entries() || matches!(caller, Caller::Root) {
         return false;
     }
     match op {
@@ -92,7 +92,7 @@ pub(crate) async fn check_empty_ranges(
 /// Rejects an operation that an alarm forbids. Up to 3.5, members stop enforcing one type of
 /// alarm when the other is raised or disarmed.
 fn check_alarms(member: &Member, op: &Op) -> Result<(), api::Error> {
-    let rules = Rules::of_release(member.proposer.baseline.get());
+    let rules = Rules::of_release(member.log.baseline().get());
     if member.alarms.corrupt() && rules.needs_integrity(op) {
         return Err(api::Error::Corrupt);
     }
@@ -109,7 +109,7 @@ fn check_now(member: &Member, info: &Option<AuthInfo>, op: &Op) -> Result<(), ap
     let Op::Auth(op) = op else {
         let keys = AttachedKeys(member);
         if let Op::LeaseRevoke(revoke) = op
-            && member.proposer.baseline.get() < Version::V3_6
+            && member.log.baseline().get() < Version::V3_6
         {
             // Up to 3.5.9, even root needs a current auth revision.
             let rules = auth::Rules::of_minor(Version::V3_4.minor);
@@ -132,7 +132,7 @@ pub(crate) async fn local_auth_status(
     member: &Member,
     op: &AuthOp,
 ) -> Result<Option<auth::AuthResponse>, api::Error> {
-    if !matches!(op, AuthOp::Status(_)) || member.proposer.baseline.get() >= Version::V3_5 {
+    if !matches!(op, AuthOp::Status(_)) || member.log.baseline().get() >= Version::V3_5 {
         return Ok(None);
     }
     member.linearizable().await?;
@@ -162,21 +162,26 @@ pub(crate) async fn read_through_log(member: &Member) -> Result<(), api::Error> 
 
 /// Waits until the member has applied everything that is committed, without writing to the log.
 pub(crate) async fn catch_up_without_proposing(member: &Member) -> Result<(), api::Error> {
-    if member.proposer.baseline.has_read_index() {
+    if member.log.baseline().has_read_index() {
         return member.linearizable().await;
     }
     // A linearizable read would propose an entry.
-    if member.node.leader() == 0 {
+    if member.node().leader() == 0 {
         return Err(api::Error::NoLeader);
     }
     member
+        .log
         .wait_applied_committed(member.intervals.peer_request)
         .await
 }
 
 /// Rejects a new learner that old members would not accept.
 pub(crate) async fn check_new_learner(member: &Member) -> Result<(), api::Error> {
-    member.proposer.require(Version::V3_4, "learner").await?;
+    member
+        .log
+        .baseline()
+        .require(Version::V3_4, "learner", &*member.runtime)
+        .await?;
     // Apply checks this too, but etcd 3.6 members go by `--max-learners` instead.
     let membership = member.membership();
     if membership.predates(Version::V3_6) && membership.members().any(|m| m.is_learner) {

@@ -118,7 +118,7 @@ pub(crate) fn upgrade_needs_snapshot(from: Version, to: Version) -> bool {
 /// Moves the baseline to the cluster version. Must be called whenever that may have changed.
 pub(crate) fn update_baseline(member: &Member) {
     if let Some(version) = member.membership().agreed_version() {
-        member.proposer.baseline.set(version);
+        member.log.baseline().set(version);
     }
 }
 

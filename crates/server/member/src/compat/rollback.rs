@@ -31,7 +31,7 @@ pub(crate) fn log_closing_rollback(member: &Member, oldest: Version) {
 pub(crate) fn log_upgrade(member: &Member, change: &VersionChange) -> Option<Version> {
     // Version 3.0 is a placeholder unless the baseline confirms it.
     let is_real = |from: &Version| {
-        *from > Version::MIN_CLUSTER || member.proposer.baseline.get() == Version::MIN_CLUSTER
+        *from > Version::MIN_CLUSTER || member.log.baseline().get() == Version::MIN_CLUSTER
     };
     let from = change.from.filter(is_real)?;
     if change.to <= from.max(Version::MIN_CLUSTER) {

@@ -87,7 +87,7 @@ impl MemberView {
 
     /// Returns the ID of the leader, or 0 if none is known.
     pub fn leader(&self) -> u64 {
-        self.member.node.leader()
+        self.member.node().leader()
     }
 
     /// Returns whether this member is the leader.
@@ -97,13 +97,13 @@ impl MemberView {
 
     /// Returns the status of Raft.
     pub fn raft_status(&self) -> consensus::Status {
-        self.member.node.status()
+        self.member.node().status()
     }
 
     /// Returns the replication progress of the members; empty once Raft has stopped. Blocks for one
     /// iteration of the Ready loop.
     pub fn progress(&self) -> Vec<consensus::MemberProgress> {
-        self.member.node.progress().unwrap_or_default()
+        self.member.node().progress().unwrap_or_default()
     }
 
     /// Returns the members that respond to this leader and have nearly all of its log.
@@ -143,7 +143,7 @@ impl MemberView {
 
     /// Returns whether the member has neither a leader nor applied what its log has as committed.
     pub fn is_replaying_alone(&self) -> bool {
-        let status = self.member.node.status();
+        let status = self.member.node().status();
         status.leader == 0 && self.applied() < status.committed
     }
 

@@ -7,7 +7,7 @@ use lease::Verdict;
 use primitives::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-use crate::propose::waiter::{Slot, WakeBatch};
+use crate::log::waiter::{Slot, WakeBatch};
 
 /// Maximum number of renewals that wait for the next batch.
 const MAX_WAITING_RENEWALS: usize = 1 << 16;

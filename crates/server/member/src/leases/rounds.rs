@@ -11,7 +11,7 @@ use api::Error;
 use lease::{Arrival, Stamp};
 
 use super::Leases;
-use crate::propose::waiter::{Slot, WakeBatch};
+use crate::log::waiter::{Slot, WakeBatch};
 
 /// For how many election timeouts no quorum must have answered before a renewal fails. The other
 /// voters have had the time to elect a successor by then.

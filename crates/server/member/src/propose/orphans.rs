@@ -14,16 +14,18 @@ use crate::Member;
 pub(crate) async fn fail_after_grace(member: Arc<Member>, former: Leadership) {
     let limits = &member.limits;
     member.runtime.sleep(limits.election_timeout / 10).await;
-    let status = member.node.status();
+    let status = member.node().status();
     // A transfer loses no proposal. A former leader that is still connected may only be paused, and
     // then passes them on when it resumes.
     if status.transfer_term > former.term || member.network.active_since(former.leader).is_some() {
         return;
     }
     // On slow disks, they may be in the log by now and still wait for their commit.
-    let applied = member.wait_applied_for(status.last_index, limits.request_timeout);
+    let applied = member
+        .log
+        .wait_applied_for(status.last_index, limits.request_timeout);
     if applied.await.is_ok() {
-        let pending = &member.proposer.pending;
+        let pending = member.log.pending();
         pending.fail_taken_in(former.term, &api::Error::TimeoutLeaderFail);
     }
 }

@@ -15,13 +15,13 @@ use crate::Member;
 /// Proposes the pending writes of `term` again. This member must have led that term, and must have
 /// applied all its committed entries, none of them through a snapshot, and one of a later term.
 pub(crate) async fn propose_again(member: Arc<Member>, term: u64) {
-    let proposer = &member.proposer;
-    let routed = proposer.wait_until(|| proposer.has_route());
+    let log = &member.log;
+    let routed = log.wait_until(|| log.has_route());
     let limit = member.limits.request_timeout;
     if member.runtime.timeout(limit, routed).await.is_none() {
         return;
     }
     // One batch shares its messages, whereas one message for each write could overflow the stream.
     // If the node's queue is full, the writes time out, as they would in etcd after a change of leader.
-    let _ = member.node.propose(proposer.pending.release_taken_in(term));
+    let _ = log.node().propose(log.pending().release_taken_in(term));
 }

@@ -9,7 +9,7 @@ use api::Error;
 use member_api::{Entrant, State as _};
 
 use crate::Member;
-use crate::propose::overload;
+use crate::log::overload;
 
 /// A call is held for its remaining time divided by this.
 const HOLD_DIVISOR: u32 = 20;
@@ -53,9 +53,7 @@ impl Member {
             Entrant::Retrying { remaining, .. } => hold(remaining, timeout),
             Entrant::Json => timeout.saturating_sub(self.now()).max(MAX_SHORT_HOLD),
         };
-        let entered = self
-            .runtime
-            .timeout(limit, self.proposer.wait_until(may_enter));
+        let entered = self.runtime.timeout(limit, self.log.wait_until(may_enter));
         entered.await.ok_or(match entrant {
             Entrant::Retrying { is_range: true, .. } => Error::Timeout,
             Entrant::Retrying { .. } => Error::DeadlineExceeded,

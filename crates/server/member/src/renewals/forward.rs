@@ -36,7 +36,7 @@ impl Member {
         }
         let verdicts = self.leases.queue().renew(ids).await;
         let has_failed = verdicts.iter().all(|it| *it == Verdict::RenewAlone);
-        if has_failed && self.node.leader() != leader {
+        if has_failed && self.node().leader() != leader {
             return Err(Error::NotPrimaryLessor);
         }
         Ok(verdicts)

@@ -79,8 +79,8 @@ impl Member {
     }
 
     fn begin_attempt(&self, origin: Origin, deadline: Instant) -> Attempt {
-        let status = self.node.status();
-        let is_sole_voter = self.node.read_index_now().is_some();
+        let status = self.node().status();
+        let is_sole_voter = self.node().read_index_now().is_some();
         let origin_completes_quorum =
             origin == Origin::Etcd && self.is_quorum_with_any_peer(&status);
         let situation = Situation {
@@ -123,7 +123,7 @@ impl Member {
         self.check_lease_deadline(attempt.deadline)?;
         attempt.has_waited = true;
         match need {
-            Need::Round(round) if self.proposer.baseline.has_read_index() => {
+            Need::Round(round) if self.log.baseline().has_read_index() => {
                 let patience = &mut attempt.patience;
                 self.leases
                     .wait_for_round(round, &attempt.arrival, patience)
@@ -146,9 +146,9 @@ impl Member {
 
     /// Takes the place of a round while a member runs etcd 3.0, which answers none.
     async fn confirm_through_log(&self) {
-        let term = self.node.term();
+        let term = self.node().term();
         let round = self.leases.begin_round();
-        if self.confirm_leadership().await && self.node.term() == term {
+        if self.confirm_leadership().await && self.node().term() == term {
             self.leases.round_answered(term, round);
         }
     }

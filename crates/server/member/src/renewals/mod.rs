@@ -63,7 +63,7 @@ impl Member {
         mode: Mode,
         deadline: Instant,
     ) -> Result<Vec<Verdict>, Error> {
-        let leader = self.node.leader();
+        let leader = self.node().leader();
         if leader == 0 {
             return Err(Error::NotPrimaryLessor);
         }

@@ -126,7 +126,7 @@ impl<'a> Stream<'a> {
     /// Returns a free connection, with its permit if it is pooled. A stream never waits for the pool,
     /// because its own connection gives it the rate that it would have with etcd.
     fn find_connection(&self) -> Option<(Connection, Option<SemaphorePermit<'a>>)> {
-        if self.member.node.leader() == self.member.id {
+        if self.member.node().leader() == self.member.id {
             return Some((Connection::Unneeded, None));
         }
         if !self.uses_own_connection {

@@ -177,7 +177,7 @@ impl Member {
         loop {
             let credentials = Credentials::Token(token);
             // Tokens normally contain the index before their login, but not those of old releases.
-            let rules = self.proposer.baseline.auth_rules();
+            let rules = self.log.baseline().auth_rules();
             let applied = self.applied() + u64::from(rules.tokens_have_own_index());
             match self.auth.identify(&credentials, applied, self)? {
                 Identity::Known(info) => return Ok(info),
@@ -201,13 +201,13 @@ impl Member {
     ) -> Result<AuthResponse, Error> {
         self.prepare_password(&mut op).await?;
         let info = self.identify(caller).await?;
-        let proposed = self.proposer.propose(info, Op::Auth(op), Some(term));
+        let proposed = self.log.propose(info, Op::Auth(op), Some(term));
         Ok(expect_response!(proposed.await?, Auth))
     }
 
     /// Gives an operation's password the form in which it is logged.
     async fn prepare_password(&self, op: &mut AuthOp) -> Result<(), Error> {
-        if !self.proposer.baseline.has_password_hashes() {
+        if !self.log.baseline().has_password_hashes() {
             // Old releases do not support hashes in the log. Every member, this one included,
             // hashes the logged password itself.
             clear_password_hash(op);

@@ -175,8 +175,8 @@ impl Member {
     }
 
     pub(crate) async fn promote_as_leader(&self, id: u64) -> Result<(), api::Error> {
-        self.wait_applied_committed(APPLY_TIMEOUT).await?;
-        let progress = self.node.progress().map_err(|_| api::Error::Stopped)?;
+        self.log.wait_applied_committed(APPLY_TIMEOUT).await?;
+        let progress = self.node().progress().map_err(|_| api::Error::Stopped)?;
         let matched = |id: u64| progress.iter().find(|p| p.id == id).map(|p| p.matched);
         let learner = matched(id).ok_or(api::Error::MemberNotFound)?;
         let leader = matched(self.id).unwrap_or(0);
@@ -240,8 +240,8 @@ impl Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        let change = change.encode(self.proposer.ids.next());
-        self.proposer.propose_conf_change(&change).await?;
+        let change = change.encode(self.log.next_id());
+        self.log.propose_conf_change(&change).await?;
         let (kind, node_id) = (change.r#type(), change.node_id);
         tracing::info!(
             "local-member-id" = %go_compat::Hex(self.id),

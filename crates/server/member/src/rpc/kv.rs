@@ -99,7 +99,7 @@ impl Kv for Member {
             }
             self.record_read_only_txn(self.runtime.since(started), &request, &result);
             result?
-        } else if self.proposer.baseline.is_old() {
+        } else if self.log.baseline().is_old() {
             Box::pin(compat::txn_for_baseline(self, caller, request)).await?
         } else {
             let op = Op::Txn(request);
@@ -132,7 +132,7 @@ impl Kv for Member {
     ) -> Result<pb::CompactionResponse, api::Error> {
         let (revision, physical) = (request.revision, request.physical);
         let op = Op::Compaction(request);
-        if self.proposer.baseline.is_old() {
+        if self.log.baseline().is_old() {
             Box::pin(gate::check_before_proposing(self, &Caller::Root, &op)).await?;
         }
         let result = self.propose(op).await;

@@ -28,7 +28,7 @@ impl Lease for Member {
         let is_generated_id = request.id == 0;
         let response = loop {
             while is_generated_id && request.id == 0 {
-                request.id = (self.proposer.ids.next() & (i64::MAX as u64)) as i64;
+                request.id = (self.log.next_id() & (i64::MAX as u64)) as i64;
             }
             match self.propose_for(caller, Op::LeaseGrant(request)).await {
                 // Another member or a client may have chosen the same ID.
@@ -128,7 +128,7 @@ impl Member {
             // A client that misses a lease must not find its keys afterwards. If apply stalls, the
             // listing is still served, as in etcd.
             let limit = self.limits.request_timeout;
-            let _ = self.wait_applied_for(applied + 1, limit).await;
+            let _ = self.log.wait_applied_for(applied + 1, limit).await;
         }
         listing.sorted()
     }
@@ -180,7 +180,8 @@ impl Member {
 
     /// Waits until all committed entries are applied, because any write may attach a key to lease `id`.
     async fn wait_before_lookup(&self, id: i64) -> Result<(), api::Error> {
-        self.wait_for_entry(id, self.node.status().committed).await
+        self.wait_for_entry(id, self.node().status().committed)
+            .await
     }
 
     /// Waits until the committed entry `index` is applied, for a request about lease `id`.
@@ -190,8 +191,8 @@ impl Member {
     pub(crate) async fn wait_for_entry(&self, id: i64, index: u64) -> Result<(), api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
-            let awaits_wal = id != 0 && self.node.status().committable < index;
-            match self.wait_applied_for(index, APPLY_TIMEOUT).await {
+            let awaits_wal = id != 0 && self.node().status().committable < index;
+            match self.log.wait_applied_for(index, APPLY_TIMEOUT).await {
                 Err(api::Error::TimeoutWaitAppliedIndex)
                     if awaits_wal && self.is_leader() && self.runtime.now() < deadline => {}
                 result => return result,
@@ -205,7 +206,7 @@ impl Member {
             Err(api::Error::Stopped)
         } else if self.runtime.now() < deadline {
             Ok(())
-        } else if self.node.leader() == 0 {
+        } else if self.node().leader() == 0 {
             Err(api::Error::NoLeader)
         } else {
             Err(api::Error::Timeout)

@@ -39,7 +39,7 @@ impl Maintenance for Member {
     }
 
     fn status(&self) -> pb::StatusResponse {
-        let node = self.node.status();
+        let node = self.node().status();
         let mut errors = Vec::new();
         if node.leader == 0 {
             errors.push(api::Error::NoLeader.text().to_owned());
@@ -202,11 +202,11 @@ impl Maintenance for Member {
         if target == self.id {
             return Ok(());
         }
-        self.node
+        self.node()
             .transfer_leader(target)
             .map_err(|_| api::Error::Stopped)?;
         let deadline = self.runtime.now() + self.limits.request_timeout;
-        while self.node.leader() != target {
+        while self.node().leader() != target {
             if self.runtime.now() >= deadline {
                 return Err(api::Error::TimeoutLeaderTransfer);
             }

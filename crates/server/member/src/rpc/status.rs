@@ -15,32 +15,32 @@ impl State for Member {
             cluster_id: self.cluster_id,
             member_id: self.id,
             revision: self.store.current_revision(),
-            raft_term: self.node.term(),
+            raft_term: self.node().term(),
         }
     }
 
     fn has_leader(&self) -> bool {
-        self.node.leader() != 0
+        self.node().leader() != 0
     }
 
     fn has_or_expects_leader(&self) -> bool {
-        self.node.has_or_expects_leader()
+        self.node().has_or_expects_leader()
     }
 
     fn reaches_leader(&self) -> bool {
         self.is_leader()
-            || self.proposer.has_route() && self.network.active_since(self.node.leader()).is_some()
+            || self.log.has_route() && self.network.active_since(self.node().leader()).is_some()
     }
 
     fn is_leader(&self) -> bool {
-        self.node.leader() == self.id
+        self.node().leader() == self.id
     }
 
     /// Returns whether the member can serve requests. Before it has published itself, its
     /// permissions may be stale. Without a leader it cannot catch up, but its data and its
     /// permissions are consistent with each other, and `allow_leaderless` accepts that.
     fn is_ready(&self, allow_leaderless: bool) -> bool {
-        self.serving.is_published() || allow_leaderless && self.node.leader() == 0
+        self.serving.is_published() || allow_leaderless && self.node().leader() == 0
     }
 
     async fn wait_until_ready(&self) -> Result<(), Error> {
@@ -50,23 +50,23 @@ impl State for Member {
         match self.runtime.timeout(limit, published).await {
             Some(true) => Ok(()),
             _ if self.is_stopping() => Err(Error::Stopped),
-            _ if self.node.leader() == 0 => Err(Error::NoLeader),
+            _ if self.node().leader() == 0 => Err(Error::NoLeader),
             _ => Err(Error::Timeout),
         }
     }
 
     fn is_stuck(&self) -> bool {
-        self.limits.fast_failover && self.node.is_stuck()
+        self.limits.fast_failover && self.node().is_stuck()
     }
 
     fn is_commit_stalled(&self) -> bool {
-        let committed = self.node.status().committed;
+        let committed = self.node().status().committed;
         let since = self.leadership.commit_stalled_since(committed);
         since.is_some_and(|since| self.runtime.since(since) >= self.limits.request_timeout)
     }
 
     fn can_serve(&self) -> bool {
-        self.serving.is_published() && self.proposer.has_route() && !self.is_stuck()
+        self.serving.is_published() && self.log.has_route() && !self.is_stuck()
     }
 
     fn hold_or_refuse(&self, entrant: Entrant) -> impl Future<Output = Result<(), Error>> + Send {
@@ -109,7 +109,7 @@ impl State for Member {
     }
 
     fn raft_status(&self) -> RaftStatus {
-        let status = self.node.status();
+        let status = self.node().status();
         RaftStatus {
             id: self.id,
             term: status.term,
@@ -125,7 +125,7 @@ impl State for Member {
             return Vec::new();
         }
         // A stopped node has no progress.
-        let progress = self.node.progress().unwrap_or_default();
+        let progress = self.node().progress().unwrap_or_default();
         let members = progress.into_iter().map(|member| MemberProgress {
             id: member.id,
             matched: member.matched,
@@ -140,9 +140,9 @@ impl State for Member {
         let watch = self.hub.stats();
         Gauges {
             leader_changes: self.leadership.changes(),
-            committed: self.node.status().committed,
+            committed: self.node().status().committed,
             applied: self.applied(),
-            proposals_pending: self.proposer.pending.count() as u64,
+            proposals_pending: self.log.pending().count() as u64,
             quota_bytes: self.space.quota.bytes(),
             db_size: self.backend.size(),
             db_size_in_use: self.backend.size_in_use(),

@@ -177,7 +177,7 @@ async fn save(member: &Member, snapshot: Snapshot) {
         return;
     }
     let index = snapshot.metadata.index;
-    if let Ok(ticket) = member.node.save_snapshot(snapshot)
+    if let Ok(ticket) = member.node().save_snapshot(snapshot)
         && ticket.durable().await.is_ok()
     {
         tracing::info!("snapshot-index" = index, "saved snapshot to disk");

@@ -17,7 +17,7 @@ use crate::peers::Peer;
 pub(super) async fn run(member: Arc<Member>) {
     loop {
         member.signals.apply_stalled.notified().await;
-        let (applied, peers) = (member.node.status().applied, member.others());
+        let (applied, peers) = (member.node().status().applied, member.others());
         let timeout = member.intervals.peer_request;
         let queries = peers
             .iter()
@@ -30,7 +30,7 @@ pub(super) async fn run(member: Arc<Member>) {
             up_to_date: up_to_date.map(|(peer, _)| peer.id).collect(),
             is_defragmenting: *member.space.defrags.lock() > 0,
         };
-        if member.node.apply_surveyed(survey).is_err() {
+        if member.node().apply_surveyed(survey).is_err() {
             return;
         }
     }

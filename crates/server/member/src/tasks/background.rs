@@ -14,9 +14,6 @@ use crate::corruption::{hash_check, incomplete_log};
 
 /// How often pending requests are checked for timeouts.
 const TIMEOUT_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of request timeouts without any applied entry after which waiting reads fail, unless the
-/// member is known to be stuck. The installation of a snapshot can take more than one.
-const MAX_STALLED_TIMEOUTS: u32 = 4;
 /// How often expired tokens are removed.
 const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Duration of one full sweep of the value cache. A value that is read at least this often stays in
@@ -100,7 +97,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
             incomplete_log::finish_catching_up(&member).await;
             member.record_first_publication().await;
             member.serving.publish();
-            member.proposer.availability_changed.notify_waiters();
+            member.log.notify_availability();
             // `etcdutl migrate` may have taken the database back to an earlier release.
             member.signals.cluster_version.notify_one();
             let announce = async {
@@ -144,22 +141,15 @@ async fn expire_requests(member: Arc<Member>) {
         member.runtime.sleep(TIMEOUT_SWEEP_INTERVAL).await;
         let now = member.runtime.now();
         member
-            .proposer
-            .pending
+            .log
+            .pending()
             .expire(now, limit, |started| member.timeout_error(started));
-        let start = member.reads.expire(now, limit);
-        if start.is_some() {
-            member.record_slow_read();
-        }
-        member.read_rounds.start(start);
-        member.retest_route();
-        member.leadership.observe_commit(&member.node.status(), now);
-        let stall = if member.node.is_stuck() {
-            limit
-        } else {
-            MAX_STALLED_TIMEOUTS * limit
-        };
-        member.reads.expire_stalled(now, stall, member.applied());
+        member.log.expire_round(now);
+        member.log.retest_route();
+        member
+            .leadership
+            .observe_commit(&member.node().status(), now);
+        member.log.expire_stalled_reads(now);
     }
 }
 
@@ -184,7 +174,7 @@ async fn sweep_store(member: Arc<Member>) {
 
 /// Proposes the member's queued internal proposals.
 async fn run_internal_proposals(member: Arc<Member>) {
-    let Some(mut proposals) = member.proposer.take_internal_receiver() else {
+    let Some(mut proposals) = member.log.take_internal_receiver() else {
         return;
     };
     while let Some(op) = proposals.recv().await {

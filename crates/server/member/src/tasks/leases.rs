@@ -92,7 +92,7 @@ async fn checkpoint(member: Arc<Member>) {
     while !member.is_stopping() {
         member.runtime.sleep(lease::SCAN_INTERVAL).await;
         for _ in 0..lease::MAX_CHECKPOINT_ENTRIES_PER_SCAN {
-            if !member.proposer.baseline.has_lease_checkpoints()
+            if !member.log.baseline().has_lease_checkpoints()
                 || !propose_due_checkpoints(&member).await
             {
                 break;

@@ -32,7 +32,7 @@ async fn monitor_cluster_version(member: Arc<Member>) {
         if member.is_stopping() {
             return;
         }
-        let term = member.node.term();
+        let term = member.node().term();
         if !member.is_leader() {
             continue;
         }

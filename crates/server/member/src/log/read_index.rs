@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use primitives::Mutex;
 
-use crate::propose::waiter::{Slot, Wait, WakeBatch};
+use crate::log::waiter::{Slot, Wait, WakeBatch};
 
 /// The result of waiting until everything that was committed when a read began is applied locally.
 pub type ReadOutcome = Result<(), api::Error>;

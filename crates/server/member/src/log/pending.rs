@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as Place;
 use primitives::{Mutex, MutexGuard};
 
-use crate::propose::waiter::{Slot, Wait, WakeBatch};
+use crate::log::waiter::{Slot, Wait, WakeBatch};
 
 /// The result of a proposal.
 pub type Outcome = Result<Response, api::Error>;

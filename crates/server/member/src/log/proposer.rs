@@ -3,25 +3,22 @@
 //! A request that fails has one of two outcomes. A *refused* request never applies, and clients may retry it: Go's client
 //! does so on `DeadlineExceeded`. After one of etcd's timeout errors, or `Stopped`, the outcome is *unknown*.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::Error;
 use api::raftpb::ConfChange;
 use apply::{Op, Request};
 use auth::AuthInfo;
-use consensus::{Handoff, Node, Proposal};
-use metrics::{Metrics, op_name, slowlog};
+use consensus::{Handoff, Proposal};
+use metrics::{op_name, slowlog};
 use primitives::Mutex;
 use prost::Message as _;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 
-use crate::compat::Baseline;
-use crate::propose::overload;
-use crate::propose::pending::{ApplyTiming, Completion, Outcome, Proposed};
-use crate::propose::route::Route;
-use crate::propose::waiter::Wait;
-use crate::{Environment, IdGenerator, Limits, Pending, Runtime};
+use super::ids::IdGenerator;
+use super::pending::{ApplyTiming, Completion, Outcome, Pending, Proposed};
+use super::waiter::Wait;
+use super::{Log, overload};
 
 /// Number of committed but unapplied entries above which proposals are delayed, and then rejected.
 const MAX_APPLY_GAP: u64 = 5000;
@@ -29,27 +26,11 @@ const MAX_APPLY_GAP: u64 = 5000;
 const MAX_PRIORITY_GAP: u64 = 2 * MAX_APPLY_GAP;
 /// Capacity of the queue of internal proposals. Overflow is dropped; the originator retries.
 const MAX_INTERNAL_PROPOSALS: usize = 16;
-/// Delay between the end of a wait for a leader and the proposal. A process that resumes from a pause
-/// finds the leader's heartbeat and the caller's cancellation at once, and the latter must win.
-const CANCELLATION_DELAY: Duration = Duration::from_millis(1);
 
-/// Proposes client requests and the member's internal proposals.
-pub(crate) struct Proposer {
-    /// Generates request IDs, and lease IDs when the client does not choose one.
-    pub ids: IdGenerator,
-    /// Proposals that wait for their entry to be applied.
-    pub pending: Pending,
-    /// The oldest release that must be able to apply the proposals.
-    pub(crate) baseline: Baseline,
-    pub(crate) runtime: Arc<dyn Runtime>,
-    /// Wakes the requests that wait for a leader, or for the member to be able to serve.
-    pub availability_changed: Notify,
-    pub route: Route,
-    node: Node,
-    limits: Limits,
-    metrics: Arc<Metrics>,
-    /// The origin of the member's clock.
-    epoch: Instant,
+/// The proposals of this member that are on their way.
+pub(super) struct Proposer {
+    ids: IdGenerator,
+    pending: Pending,
     /// Queue of internal proposals, drained by a background task.
     internal_tx: mpsc::Sender<Op>,
     internal_rx: Mutex<Option<mpsc::Receiver<Op>>>,
@@ -81,33 +62,48 @@ const fn is_timeout(outcome: &Outcome) -> bool {
 }
 
 impl Proposer {
-    pub fn new(
-        node: &Node,
-        ids: IdGenerator,
-        limits: Limits,
-        env: &Environment,
-        epoch: Instant,
-        baseline: Baseline,
-    ) -> Self {
+    pub fn new(ids: IdGenerator) -> Self {
         let (internal_tx, receiver) = mpsc::channel(MAX_INTERNAL_PROPOSALS);
         Self {
             ids,
             pending: Pending::default(),
-            baseline,
-            availability_changed: Notify::new(),
-            route: Route::default(),
-            node: node.clone(),
-            limits,
-            runtime: Arc::clone(&env.runtime),
-            metrics: Arc::clone(&env.metrics),
-            epoch,
             internal_tx,
             internal_rx: Mutex::new(Some(receiver)),
         }
     }
+}
 
-    /// Rejects a request if the commit index is too far ahead of `applied`.
-    pub fn check_backlog(&self, op: &Op, applied: u64) -> Result<(), Error> {
+impl Log {
+    /// Returns a new ID for a request, or for a lease whose client does not choose one.
+    pub fn next_id(&self) -> u64 {
+        self.proposer.ids.next()
+    }
+
+    /// Returns the proposals that wait for their entry to be applied.
+    pub fn pending(&self) -> &Pending {
+        &self.proposer.pending
+    }
+
+    /// Delays a proposal while too many entries wait to be applied.
+    pub async fn wait_until_can_propose(&self, op: &Op) -> Result<(), Error> {
+        let check = || self.check_can_propose(op);
+        match check() {
+            Err(Error::TooManyRequests) => {}
+            result => return result,
+        }
+        let bytes = match op {
+            Op::Put(put) => put.encoded_len(),
+            Op::DeleteRange(delete) => delete.encoded_len(),
+            Op::Txn(txn) => txn.encoded_len(),
+            _ => 0,
+        };
+        Box::pin(overload::retry(&*self.runtime, bytes, check)).await
+    }
+
+    /// Rejects a request if the member stops, or if too many entries wait to be applied.
+    pub fn check_can_propose(&self, op: &Op) -> Result<(), Error> {
+        self.check_running()?;
+        let applied = self.applied();
         let has_priority = matches!(op, Op::LeaseRevoke(_) | Op::Compaction(_));
         let gap = if has_priority {
             MAX_PRIORITY_GAP
@@ -124,7 +120,7 @@ impl Proposer {
     /// applied locally. With a `term`, fails with `NotLeader` unless this member can append it at once
     /// as the leader of that term.
     pub async fn propose(&self, info: Option<AuthInfo>, op: Op, term: Option<u64>) -> Outcome {
-        let (id, began) = (self.ids.next(), self.runtime.now());
+        let (id, began) = (self.next_id(), self.runtime.now());
         let request = Request {
             id,
             username: info
@@ -134,13 +130,13 @@ impl Proposer {
             op,
         };
         let name = op_name(&request.op);
-        let data = self.encode(&request).await?;
+        let data = self.baseline.encode(&request, &*self.runtime).await?;
         if data.len() > self.limits.max_request_bytes {
             return Err(Error::RequestTooLarge);
         }
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
-        let (wait, handoff) = self.pending.register(id, proposed, started);
+        let (wait, handoff) = self.pending().register(id, proposed, started);
         let submit = |handoff| {
             self.submit(Proposal {
                 id,
@@ -153,7 +149,7 @@ impl Proposer {
         let completion = if term.is_some() {
             // A decision ends with its term. With a hand-off of its own, it is never proposed again.
             if let Err(error) = submit(Handoff::default()) {
-                self.pending.reject(id, error);
+                self.pending().reject(id, error);
             }
             wait.await
         } else {
@@ -171,7 +167,7 @@ impl Proposer {
     pub async fn propose_conf_change(&self, change: &ConfChange) -> Outcome {
         let proposed = Proposed::ConfChange(change.encode_to_vec().into());
         let (wait, handoff) = self
-            .pending
+            .pending()
             .register(change.id, proposed, self.runtime.now());
         let submit = |handoff| {
             let queued = self.node.propose_conf_change(change.clone(), handoff);
@@ -193,7 +189,7 @@ impl Proposer {
         submit: impl Fn(Handoff) -> Result<(), Error>,
     ) -> Completion {
         let mut withdrawal = Withdrawal {
-            pending: &self.pending,
+            pending: self.pending(),
             id,
             handoff,
             is_complete: false,
@@ -212,7 +208,7 @@ impl Proposer {
                 submitted = Box::pin(overload::retry(&*self.runtime, bytes, submit)).await;
             }
             if let Err(error) = submitted {
-                self.pending.reject(id, error);
+                self.pending().reject(id, error);
             }
             wait.await
         };
@@ -222,22 +218,6 @@ impl Proposer {
             completion.outcome = Err(Error::DeadlineExceeded);
         }
         completion
-    }
-
-    /// Returns whether there is a leader to which proposals may be sent.
-    pub fn has_route(&self) -> bool {
-        self.node.leader() != 0 && !self.route.is_untested()
-    }
-
-    /// Waits for a condition that [`Self::availability_changed`] signals.
-    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
-        loop {
-            let changed = self.availability_changed.notified();
-            if condition() {
-                return self.runtime.sleep(CANCELLATION_DELAY).await;
-            }
-            changed.await;
-        }
     }
 
     /// Waits for a route to a leader. Returns the completion of a request that fails first. If there
@@ -308,13 +288,13 @@ impl Proposer {
 
     /// Queues an internal proposal for the background task.
     pub fn propose_internal(&self, op: Op) {
-        if self.internal_tx.try_send(op).is_err() {
+        if self.proposer.internal_tx.try_send(op).is_err() {
             tracing::debug!("a request of the member's own was dropped; too many wait already");
         }
     }
 
     /// Takes the receiver of internal proposals. Returns `None` after the first call.
     pub fn take_internal_receiver(&self) -> Option<mpsc::Receiver<Op>> {
-        self.internal_rx.lock().take()
+        self.proposer.internal_rx.lock().take()
     }
 }

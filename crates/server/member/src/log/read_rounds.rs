@@ -5,17 +5,23 @@ use std::sync::Arc;
 use consensus::Node;
 
 use crate::Runtime;
-use crate::propose::read_index::{PendingReads, StartRound};
-use crate::propose::waiter::Batch;
+use crate::log::read_index::{PendingReads, StartRound};
+use crate::log::waiter::Batch;
 
 /// Connects the pending reads to the consensus node.
-pub(crate) struct ReadRounds {
-    pub reads: Arc<PendingReads>,
+pub(super) struct ReadRounds {
+    pub pending: PendingReads,
     pub node: Node,
     pub runtime: Arc<dyn Runtime>,
 }
 
 impl ReadRounds {
+    /// Starts a round, or queues one, even if no read waits.
+    pub fn request_round(&self) {
+        self.pending.request_round();
+        self.submit();
+    }
+
     /// Asks the node for the read index of a round that has begun, if any.
     pub fn start(&self, mut round: StartRound) {
         while let Some(number) = round {
@@ -23,7 +29,7 @@ impl ReadRounds {
                 Ok(()) => None,
                 Err(consensus::Stopped) => {
                     let now = self.runtime.now();
-                    self.reads
+                    self.pending
                         .round_failed(Some(number), &api::Error::Stopped, now)
                 }
             };
@@ -33,7 +39,7 @@ impl ReadRounds {
 
 impl Batch for ReadRounds {
     fn submit(&self) {
-        self.start(self.reads.begin_round(self.runtime.now()));
+        self.start(self.pending.begin_round(self.runtime.now()));
     }
 }
 

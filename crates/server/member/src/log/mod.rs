@@ -1,0 +1,125 @@
+//! The replicated log, as requests use it: they propose entries, and wait until entries are applied.
+//!
+//! Architecture invariant: nothing here refers to the member. The log knows neither keys nor
+//! permissions, so its callers authorize a request first.
+
+mod ids;
+pub(crate) mod overload;
+pub(crate) mod pending;
+mod proposer;
+mod read_index;
+mod read_rounds;
+mod reads;
+mod route;
+pub(crate) mod waiter;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use api::Error;
+use consensus::Node;
+use metrics::Metrics;
+
+use self::ids::IdGenerator;
+use self::proposer::Proposer;
+use self::read_index::PendingReads;
+use self::read_rounds::ReadRounds;
+pub(crate) use self::reads::Read;
+use self::route::Route;
+use self::waiter::WakeBatch;
+use crate::compat::Baseline;
+use crate::serving::Serving;
+use crate::{Environment, Limits, Runtime, Settings};
+
+/// A member's Raft node, the requests that wait for it, and the applied index.
+pub(crate) struct Log {
+    member_id: u64,
+    node: Node,
+    proposer: Proposer,
+    reads: Arc<ReadRounds>,
+    route: Route,
+    applied: AtomicU64,
+    baseline: Baseline,
+
+    // The surroundings.
+    serving: Arc<Serving>,
+    limits: Limits,
+    runtime: Arc<dyn Runtime>,
+    metrics: Arc<Metrics>,
+    epoch: Instant,
+}
+
+/// What a [`Log`] is made of.
+pub(crate) struct LogParts<'a> {
+    pub node: Node,
+    /// The index after which replay begins.
+    pub applied: u64,
+    pub baseline: Baseline,
+    pub serving: Arc<Serving>,
+    pub settings: &'a Settings,
+    pub env: &'a Environment,
+    /// The origin of the member's clock.
+    pub epoch: Instant,
+}
+
+impl Log {
+    pub fn new(parts: LogParts<'_>) -> Self {
+        let member_id = parts.settings.raft.id;
+        let ids = IdGenerator::new(member_id, parts.settings.first_request_id);
+        let reads = Arc::new(ReadRounds {
+            pending: PendingReads::default(),
+            node: parts.node.clone(),
+            runtime: Arc::clone(&parts.env.runtime),
+        });
+        Self {
+            member_id,
+            node: parts.node,
+            proposer: Proposer::new(ids),
+            reads,
+            route: Route::default(),
+            applied: AtomicU64::new(parts.applied),
+            baseline: parts.baseline,
+            serving: parts.serving,
+            limits: parts.settings.limits,
+            runtime: Arc::clone(&parts.env.runtime),
+            metrics: Arc::clone(&parts.env.metrics),
+            epoch: parts.epoch,
+        }
+    }
+
+    /// Returns the Raft node.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Returns the oldest release that must be able to apply the proposals.
+    pub fn baseline(&self) -> &Baseline {
+        &self.baseline
+    }
+
+    /// Returns the index of the last applied entry.
+    pub fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    /// Sets the applied index, and then wakes the reads that have waited for it.
+    pub fn publish_applied(&self, index: u64) {
+        self.applied.store(index, Ordering::Release);
+        // Reads may block on the disk, so they always run on their own threads.
+        self.reads.pending.applied(index, &mut WakeBatch::default());
+    }
+
+    /// Fails all current and future proposals and reads with `Stopped`.
+    pub fn fail_requests(&self) {
+        self.pending().fail_all(&Error::Stopped);
+        self.reads.pending.fail_all(&Error::Stopped);
+    }
+
+    fn check_running(&self) -> Result<(), Error> {
+        if self.serving.is_stopping.load(Ordering::Acquire) {
+            return Err(Error::Stopped);
+        }
+        Ok(())
+    }
+}
