@@ -16,7 +16,9 @@ use crate::files::split;
 /// Verifies, searches and restores the backups. Returns whether all of that has succeeded.
 pub fn run(input: &[u8]) -> bool {
     let _ = Name::parse(Id(1), &String::from_utf8_lossy(input));
-    let (store, mut parts, mut previous) = (Memory::default(), split(input).into_iter(), None);
+    let store = Memory::default();
+    let mut parts = split(input).into_iter();
+    let mut previous = None;
     while let Some(name) = upload(&store, &mut parts, previous) {
         if name.kind != Kind::Full {
             previous = Some(name.id);
@@ -39,8 +41,11 @@ fn upload<'a>(
     let mut document: Value = serde_json::from_slice(parts.next()?).ok()?;
     *document.get_mut("previous")? = json!(previous);
     let manifest: Manifest = serde_json::from_value(document.clone()).ok()?;
-    let (history, sequence, upload) = (manifest.history, manifest.sequence, manifest.upload);
-    let (group, mut bytes) = (sequence / 1000, 0);
+    let history = manifest.history;
+    let sequence = manifest.sequence;
+    let upload = manifest.upload;
+    let group = sequence / 1000;
+    let mut bytes = 0;
     for (number, piece) in document["pieces"].as_array_mut()?.iter_mut().enumerate() {
         let raw = parts.next()?;
         let stored = zstd::bulk::compress(raw, 1).unwrap();

@@ -52,7 +52,8 @@ impl Target {
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
         // The server may reject the request before it has read all of it.
         let _ = stream.write_all(request);
-        let (mut response, mut chunk) = (Vec::new(), [0; 4096]);
+        let mut response = Vec::new();
+        let mut chunk = [0; 4096];
         while !is_complete(&response)
             && let Ok(length @ 1..) = stream.read(&mut chunk)
         {

@@ -77,12 +77,15 @@ async fn a_config_with_every_field_creates_a_client() {
         insecure_skip_verify: true,
     });
     // Without a user, the client does not connect.
-    (config.user, config.password) = (String::new(), String::new());
+    config.user = String::new();
+    config.password = String::new();
     config.token = "token".to_owned();
     config.dial_timeout = Duration::from_secs(1);
-    (config.keepalive_time, config.keepalive_timeout) = (Duration::ZERO, Duration::ZERO);
+    config.keepalive_time = Duration::ZERO;
+    config.keepalive_timeout = Duration::ZERO;
     config.keepalive_without_calls = false;
-    (config.max_send_bytes, config.max_receive_bytes) = (1_usize, 2_usize);
+    config.max_send_bytes = 1_usize;
+    config.max_receive_bytes = 2_usize;
     config.sync_interval = Duration::ZERO;
     config.max_attempts = 3_u32;
     config.retry_pause = Duration::from_millis(1);
@@ -244,7 +247,8 @@ fn transactions(client: &Client) {
 }
 
 fn watches_and_leases(client: &Client, mut watch: Watch, mut lease: KeptLease) {
-    let (watcher, keeper): (Watcher, LeaseKeeper) = (client.watcher(), client.lease_keeper());
+    let watcher: Watcher = client.watcher();
+    let keeper: LeaseKeeper = client.lease_keeper();
     yields::<Watch>(client.watch(value::<pb::WatchCreateRequest>()));
     yields::<Watch>(watcher.watch(value::<pb::WatchCreateRequest>()));
     watcher.request_progress();

@@ -148,7 +148,8 @@ impl Client {
     /// Returns a clone without a timeout or deadline.
     pub fn without_deadline(&self) -> Self {
         let mut client = self.clone();
-        (client.options.timeout, client.options.deadline) = (None, None);
+        client.options.timeout = None;
+        client.options.deadline = None;
         client
     }
 

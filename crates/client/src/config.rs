@@ -99,7 +99,8 @@ impl Config {
         if has_user && !self.token.is_empty() {
             return Err(ConfigError::TokenAndUser.into());
         }
-        let (receive, send) = (self.max_receive_bytes, self.max_send_bytes);
+        let receive = self.max_receive_bytes;
+        let send = self.max_send_bytes;
         if receive > 0 && send > receive {
             return Err(ConfigError::Limits { receive, send }.into());
         }

@@ -50,7 +50,8 @@ impl Client {
             Repeat::Unsafe if self.options.idempotent => Repeat::Safe,
             repeat => repeat,
         };
-        let (mut attempt, mut counted) = (0, 0);
+        let mut attempt = 0;
+        let mut counted = 0;
         loop {
             let mut peer = Arc::default();
             let token = self.shared.token.get();

@@ -55,7 +55,8 @@ struct ServingMember {
 
 impl ServingMember {
     fn new(client: &Client, connection: Arc<Connection>, can_resume: bool) -> Self {
-        let (client, monitored) = (client.clone(), Arc::clone(&connection.liveness));
+        let client = client.clone();
+        let monitored = Arc::clone(&connection.liveness);
         let stalled = Box::pin(async move {
             if !can_resume {
                 return std::future::pending().await;
@@ -184,7 +185,8 @@ impl<A: Message + Default> Messages<A> {
         self.client.back_off(retry.attempt, self.deadline).await?;
         let body = RequestBody::One(Some(retry.body.clone()));
         let (head, member) = self.client.open(retry.method, body, self.deadline).await?;
-        (self.state, self.member) = (State::Waiting(head), member);
+        self.state = State::Waiting(head);
+        self.member = member;
         Ok(true)
     }
 }

@@ -81,7 +81,8 @@ static DISABLE_HUGE_PAGES: extern "C" fn() = disable_huge_pages;
 /// Turns transparent huge pages off for the process. With the system setting `always`, one live
 /// block keeps 2 MiB resident. mimalloc's `no_thp` only keeps it from requesting them.
 extern "C" fn disable_huge_pages() {
-    let (disable, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    let disable: libc::c_ulong = 1;
+    let unused: libc::c_ulong = 0;
     // SAFETY: the call takes only integers. If a sandbox rejects it, the heap is merely larger.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, unused, unused, unused) };
 }

@@ -46,7 +46,8 @@ async fn serve(
     hooks: Hooks,
     mut signals: mpsc::Receiver<i32>,
 ) -> Result<i32, stele::Error> {
-    let (ready, fatal) = (hooks.ready, hooks.fatal);
+    let ready = hooks.ready;
+    let fatal = hooks.fatal;
     let mut server = standalone::start(config.clone(), version, hooks).await?;
     loop {
         let reason = tokio::select! {

@@ -40,7 +40,8 @@ pub fn online(
     work: impl AsyncFn(&mut Ctl<'_>) -> Result<(), Failure> + 'static,
 ) -> impl Fn(&mut Invocation) -> Result<(), Failure> + 'static {
     move |call| {
-        let (err, symptoms) = (call.err.clone(), Arc::default());
+        let err = call.err.clone();
+        let symptoms = Arc::default();
         let mut ctl = Ctl::new(call, Arc::clone(&symptoms));
         block_on(pin!(work(&mut ctl)), &symptoms, err)
     }

@@ -22,7 +22,8 @@ pub fn login(
     password_flag: &Flag<String>,
     prompt: &str,
 ) -> Result<(String, String), Failure> {
-    let (user, given) = (call.flags.get(user_flag), call.flags.get(password_flag));
+    let user = call.flags.get(user_flag);
+    let given = call.flags.get(password_flag);
     if user.is_empty() {
         return Ok((user, String::new()));
     }

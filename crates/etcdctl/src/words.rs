@@ -68,7 +68,8 @@ pub fn quoted_len(text: &[u8]) -> Option<usize> {
 
 /// Unquotes a string literal, given with both quotes. Invalid UTF-8 is preserved.
 pub fn unquote(quoted: &[u8]) -> Option<Vec<u8>> {
-    let (quote, inner) = (char::from(quoted[0]), &quoted[1..quoted.len() - 1]);
+    let quote = char::from(quoted[0]);
+    let inner = &quoted[1..quoted.len() - 1];
     let mut unquoted = Vec::new();
     for chunk in inner.utf8_chunks() {
         unquoted.extend(go_compat::unquote(&format!(

@@ -85,7 +85,8 @@ pub fn format(bytes: &[u8], format: &str) -> Result<Vec<u8>, Error> {
 /// Returns the number of top-level buckets whose names start with `prefix`, and the sum of their
 /// statistics.
 pub fn stats(database: &Database, prefix: &[u8]) -> Result<(u64, bbolt::BucketStats), Error> {
-    let (mut count, mut sum) = (0, bbolt::BucketStats::default());
+    let mut count = 0;
+    let mut sum = bbolt::BucketStats::default();
     for name in database.tx.buckets() {
         let name = name?;
         if let Some(bucket) = database

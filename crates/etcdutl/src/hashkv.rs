@@ -88,10 +88,8 @@ impl VisibleRecords {
 
 impl Records<'_> {
     fn hash(&self, revision: i64, max_keys: usize) -> Result<HashKv, Error> {
-        let (finished, scheduled) = (
-            self.compaction_revision(FINISHED_COMPACTION)?,
-            self.compaction_revision(SCHEDULED_COMPACTION)?,
-        );
+        let finished = self.compaction_revision(FINISHED_COMPACTION)?;
+        let scheduled = self.compaction_revision(SCHEDULED_COMPACTION)?;
         // A compaction that is scheduled but unfinished also counts.
         let compacted = finished.max(scheduled);
         let current = self.last_revision()?.max(1).max(compacted);
@@ -221,7 +219,8 @@ impl Records<'_> {
             return Ok(());
         };
         let progress = Progress::new(self.interrupt, "hashing", self.database.tx.size());
-        let (mut read, mut released) = (0, 0);
+        let mut read = 0;
+        let mut released = 0;
         let mut cursor = bucket.cursor();
         let mut item = if forward {
             cursor.first()?

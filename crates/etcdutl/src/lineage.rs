@@ -51,12 +51,14 @@ impl Lineage {
     pub fn read(backups: &Backups<'_>) -> Result<Self, Error> {
         let outline = |history: &History| {
             let (first, last) = ends(history);
-            let (mut parent, mut origin) = (None, history.origin());
+            let mut parent = None;
+            let mut origin = history.origin();
             let mut ended = last.time;
             for name in [last, first] {
                 match Manifest::read(backups.reader.store.as_ref(), &name) {
                     Ok(manifest) => {
-                        (parent, origin) = (manifest.parent, origin.or(manifest.origin));
+                        parent = manifest.parent;
+                        origin = origin.or(manifest.origin);
                         if name == last {
                             ended = manifest.dating().clock.time;
                         }

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn count_matches_reference_set() {
-        let (mut keys, mut set) = (LiveKeys::new(), BTreeSet::new());
+        let mut keys = LiveKeys::new();
+        let mut set = BTreeSet::new();
         for i in 0..1_000_000_u64 {
             let key = i.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 46;
             let deleted = i % 3 == 0;

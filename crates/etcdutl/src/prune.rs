@@ -88,7 +88,8 @@ impl Prune {
                 "history {id} has not ended: a cluster has just written to it"
             )));
         }
-        let ([mut manifests, pieces], last) = (current.objects(), history.last.object());
+        let [mut manifests, pieces] = current.objects();
+        let last = history.last.object();
         manifests.retain(|name| *name != last);
         for names in [manifests, pieces, vec![last]] {
             for chunk in names.chunks(MAX_DELETIONS_PER_CALL) {
@@ -175,7 +176,8 @@ impl Planner<'_> {
         if let Some(known) = self.is_intact[at] {
             return Ok(known);
         }
-        let (backups, history) = (self.backups, &self.backups.histories[at]);
+        let backups = self.backups;
+        let history = &self.backups.histories[at];
         let verification = backups.track("verifying", history.bytes(), |progress| {
             backups.reader.verify(history, progress)
         })?;

@@ -46,7 +46,8 @@ pub fn status(path: &Path, interrupt: &Interrupt) -> Result<Status, Error> {
     if !pages.errors.is_empty() {
         return Err(Error::Integrity(pages.errors));
     }
-    let (summary, has_checksum) = (summary?, verified?);
+    let summary = summary?;
+    let has_checksum = verified?;
     // A member's own database never has one.
     if !has_checksum && !path.ends_with("db") {
         tracing::warn!(

@@ -19,7 +19,8 @@ fn create_database(path: &Path) {
     let mut tx = db.write().unwrap();
     let mut keys = tx.create_bucket(b"key").unwrap();
     for i in 0..400 {
-        let (key, value) = (format!("k{i:04}"), format!("value {i}"));
+        let key = format!("k{i:04}");
+        let value = format!("value {i}");
         keys.put(key.as_bytes(), value.as_bytes()).unwrap();
     }
     let mut meta = tx.create_bucket(b"meta").unwrap();

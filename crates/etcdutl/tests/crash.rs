@@ -189,7 +189,8 @@ fn crash_during_restore(
     let restore = scenario.restore(root.path());
     let interrupt = Interrupt::default();
     restore.run_on(&fs, small_wal(), &interrupt).unwrap();
-    let (mut complete, mut rejected) = (0, 0);
+    let mut complete = 0;
+    let mut rejected = 0;
     for ops in 0..=recorder.op_count() {
         for seed in [0, 1, 2 + ops as u64] {
             let context = format!("{scenario:?}, operation {ops}, seed {seed}");
@@ -308,7 +309,8 @@ fn crash_during_wal_replacement(scenario: Scenario) {
     let repair = |fs: &Arc<dyn Fs>, home: &Path| {
         // With the trailing slash that shell completion adds.
         let log = scenario.wal_dir.map(|_| home.join("log/"));
-        let (data, log) = (home.join("data"), log.as_deref());
+        let data = home.join("data");
+        let log = log.as_deref();
         let check = || check::check(&data, log, None, &interrupt).unwrap();
         (check().repair(fs, &small_wal()).unwrap(), check())
     };
@@ -316,7 +318,8 @@ fn crash_during_wal_replacement(scenario: Scenario) {
     let fs: Arc<dyn Fs> = Arc::new(recorder.clone());
     let (done, report) = repair(&fs, root.path());
     assert_eq!((done.len(), report.problems), (1, Vec::new()));
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for ops in 0..=recorder.op_count() {
         for seed in [0, 1, 2 + ops as u64] {
             let context = format!("{scenario:?}, operation {ops}, seed {seed}");
@@ -352,7 +355,8 @@ fn wal_replacement_is_atomic() {
 /// A crash right after `--force-new-cluster` leaves the same files as `recover --apply`.
 #[test]
 fn a_start_without_the_flag_completes_a_forced_cluster() {
-    let (root, interrupt) = (temp_dir(), Interrupt::default());
+    let root = temp_dir();
+    let interrupt = Interrupt::default();
     save_snapshot(&root.path().join("snapshot"));
     let scenario = Scenario {
         existing: &[],
@@ -378,7 +382,8 @@ fn a_start_without_the_flag_completes_a_forced_cluster() {
 
 #[test]
 fn a_snap_file_of_another_cluster_adds_no_member() {
-    let (own, other) = (temp_dir(), temp_dir());
+    let own = temp_dir();
+    let other = temp_dir();
     let scenario = Scenario {
         existing: &[],
         wal_dir: None,

@@ -148,7 +148,8 @@ impl Supervisor {
             Owner::Process(hooks) => (Some(hooks), None),
             Owner::Host(temp_dir) => (None, temp_dir),
         };
-        let (is_embedded, auto_join) = (hooks.is_none(), plan.config.auto_join);
+        let is_embedded = hooks.is_none();
+        let auto_join = plan.config.auto_join;
         let reason = threads::catch(|| self.run_server(plan.config, &plan.options, hooks, started));
         self.control.abort.cancel();
         // The binary exits, unless it starts another server to join again.
@@ -282,7 +283,8 @@ impl Supervisor {
 }
 
 fn describe(server: &RunningServer) -> Started {
-    let (member, config) = (server.member(), server.config());
+    let member = server.member();
+    let config = server.config();
     Started {
         name: config.name.clone(),
         member_id: member.id,

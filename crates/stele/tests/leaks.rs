@@ -162,7 +162,8 @@ async fn other_paths() {
 }
 
 async fn check(temp: &Path) {
-    let (settings, before) = (process_settings(), Resources::now(temp));
+    let settings = process_settings();
+    let before = Resources::now(temp);
     let server = Builder::test().start().await.unwrap();
     server.ready().await.unwrap();
     assert_eq!(process_settings(), settings);
@@ -180,7 +181,8 @@ async fn check(temp: &Path) {
     before.assert_restored(temp).await;
     let mut ready_times = Vec::with_capacity(CYCLES);
     let mappings = || read("/proc/self/maps").lines().count();
-    let (mapped, allocated) = (mappings(), HEAP_BYTES.load(Ordering::Relaxed));
+    let mapped = mappings();
+    let allocated = HEAP_BYTES.load(Ordering::Relaxed);
     for number in 0..CYCLES {
         ready_times.push(cycle(number).await);
         before.assert_restored(temp).await;
@@ -196,7 +198,8 @@ async fn check(temp: &Path) {
     let heap = HEAP_BYTES.load(Ordering::Relaxed).saturating_sub(allocated);
     let mapped = mappings().saturating_sub(mapped);
     ready_times.sort();
-    let (median, longest) = (ready_times[CYCLES / 2], ready_times[CYCLES - 1]);
+    let median = ready_times[CYCLES / 2];
+    let longest = ready_times[CYCLES - 1];
     println!("ready in {median:?} (median), {longest:?} (longest)");
     println!("growth: {heap} heap bytes, {mapped} mappings");
     assert!(heap <= MAX_HEAP_GROWTH_BYTES && mapped <= MAX_MAPPING_GROWTH);

@@ -52,7 +52,8 @@ impl Election {
         session: &Session,
         value: impl Into<Bytes>,
     ) -> Result<Leadership, Error> {
-        let (own, value) = (key_of(session, &self.queue), value.into());
+        let own = key_of(session, &self.queue);
+        let value = value.into();
         let enter = PutRequest {
             lease: session.lease(),
             ..put(own.clone(), value.clone())

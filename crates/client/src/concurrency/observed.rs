@@ -58,7 +58,8 @@ impl Observed {
                 return Ok(change);
             }
             if let Err(error) = self.advance().await {
-                (self.revision, self.watch) = (None, None);
+                self.revision = None;
+                self.watch = None;
                 if !error.is(&api::Error::Compacted) {
                     return Err(error);
                 }

@@ -142,7 +142,8 @@ impl Drop for QueueEntry {
         }
         // Without a runtime, the key expires with its lease.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (mut claim, session) = (self.claim.clone(), self.session.clone());
+            let mut claim = self.claim.clone();
+            let session = self.session.clone();
             claim.client = claim.client.without_deadline();
             runtime.spawn(async move { session.while_alive(claim.release()).await });
         }

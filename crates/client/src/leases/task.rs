@@ -193,13 +193,15 @@ impl RenewalTask {
                 continue;
             };
             entry.holders.retain(|holder| !holder.is_closed());
-            let (deadline, hedge_delay) = (entry.deadline(), entry.hedge_delay());
+            let deadline = entry.deadline();
+            let hedge_delay = entry.hedge_delay();
             if entry.holders.is_empty() || deadline.is_some_and(|deadline| deadline <= now) {
                 self.finish(id, &State::Gone);
                 continue;
             }
             if self.pending.is_empty() {
-                (self.silent_since, self.hedge_delay) = (now, hedge_delay);
+                self.silent_since = now;
+                self.hedge_delay = hedge_delay;
             }
             self.hedge_delay = self.hedge_delay.min(hedge_delay);
             self.pending.insert(id);
@@ -212,7 +214,8 @@ impl RenewalTask {
     }
 
     fn open(&mut self) {
-        let (client, backoff) = (self.client.clone(), std::mem::take(&mut self.backoff));
+        let client = self.client.clone();
+        let backoff = std::mem::take(&mut self.backoff);
         self.opening = Some(Box::pin(async move {
             sleep(backoff).await;
             LeaseStream::open(&client).await

@@ -228,8 +228,10 @@ impl Balancer {
         for offset in 0..slots.len().min(count) {
             let slot = &slots[cursor.wrapping_add(offset) % slots.len()];
             if !slot.started.swap(true, Ordering::Relaxed) {
-                let (connector, events) = (self.connector.clone(), Arc::clone(&self.events));
-                let (endpoint, removed) = (slot.endpoint.clone(), slot.removed.clone());
+                let connector = self.connector.clone();
+                let events = Arc::clone(&self.events);
+                let endpoint = slot.endpoint.clone();
+                let removed = slot.removed.clone();
                 let shared_connection = Arc::clone(&slot.connection);
                 self.runtime.spawn(keep_connected(
                     connector,

@@ -79,7 +79,9 @@ fn search(
         Some(tls) => tls.start(&paths, &flags),
         None => Cluster::start(&paths, &flags),
     };
-    let (mut objects, mut served, mut misses) = (Objects::new(), 0, 0);
+    let mut objects = Objects::new();
+    let mut served = 0;
+    let mut misses = 0;
     let mut sizes = args.capacity_sizes();
     while misses < 2
         && let Some(nodes) = sizes.next()
@@ -94,7 +96,8 @@ fn search(
         let Ok(outcome) = outcome else { break };
         table.add(&row, side.label(), round, Ok(kubernetes::values(&outcome)));
         if worst_latency(&outcome) < LIMIT_MS {
-            (served, misses) = (nodes, 0);
+            served = nodes;
+            misses = 0;
         } else {
             misses += 1;
         }

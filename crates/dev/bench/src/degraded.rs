@@ -61,7 +61,8 @@ pub fn run(args: &Args) -> Result<Vec<Table>, Error> {
         .runs
         .sort_by_key(|run| scenarios.iter().position(|it| it.name == run.workload));
     for (scenario, pairs) in scenarios.iter().zip(pairs.values()) {
-        let (name, verdict) = (&scenario.name, judge::judge(scenario, pairs));
+        let name = &scenario.name;
+        let verdict = judge::judge(scenario, pairs);
         match verdict {
             Verdict::Broken(_) => table.violations.push(format!("{name}: {verdict}")),
             Verdict::Undecided(_) => table.failures.push(format!("{name}: {verdict}")),
@@ -110,7 +111,8 @@ fn row(outcome: &Outcome) -> Result<Vec<Option<f64>>, Error> {
 
 /// Checks the goals of a failover among Stele members, which go beyond doing as well as etcd.
 fn missed_goals(table: &Table, scenario: &Scenario) -> Vec<String> {
-    let (name, fault) = (&scenario.name, &scenario.faults[0]);
+    let name = &scenario.name;
+    let fault = &scenario.faults[0];
     if !name.starts_with("failover:") || !scenario.etcd_members.is_empty() {
         return Vec::new();
     }

@@ -121,7 +121,8 @@ fn measure(
     let idle = run_modest()?;
 
     let progress = std::sync::Arc::new(Progress::default());
-    let (shared, flooder) = (std::sync::Arc::clone(&progress), client.clone());
+    let shared = std::sync::Arc::clone(&progress);
+    let flooder = client.clone();
     runtime.spawn(async move {
         join_all((0..FLOOD_CONCURRENCY).map(|number| flood.run(&flooder, number, &shared))).await
     });

@@ -102,10 +102,8 @@ fn rows(
     side: Side,
     cluster: impl FnOnce() -> Result<Cluster, Error>,
 ) {
-    let (quiet, disturbed) = (
-        format!("quiet (flags of: {mode})"),
-        format!("a follower stops, starts, catches up from {mode}"),
-    );
+    let quiet = format!("quiet (flags of: {mode})");
+    let disturbed = format!("a follower stops, starts, catches up from {mode}");
     let mut cluster = match cluster() {
         Ok(cluster) => cluster,
         Err(error) => return table.add(&quiet, side.label(), repetition, Err(error)),

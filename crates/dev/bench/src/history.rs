@@ -51,7 +51,8 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     scale::check_disk_space((keys * VALUE_BYTES) as f64 * DISK_FACTOR)?;
     let builder = binaries.builder(Side::Ours).arg(QUOTA_FLAG);
     let mut server = builder.start_timeout(START_TIMEOUT).start()?;
-    let (runtime, endpoint) = (Runtime::new()?, server.endpoint());
+    let runtime = Runtime::new()?;
+    let endpoint = server.endpoint();
     runtime.block_on(database::fill(&endpoint, PREFIX, keys, VALUE_BYTES))?;
     let note = format!(
         "{keys} keys with values of {VALUE_BYTES} bytes on one member, and the light load generator with 64 puts in \
@@ -93,7 +94,8 @@ fn cycle(
 ) -> Result<Vec<Option<f64>>, Error> {
     let client = runtime.block_on(database::connect(endpoint))?;
     let compaction = compact_to.map(|revision| runtime.spawn(compact(client, revision)));
-    let (mut compacting, mut otherwise) = (Tally::default(), Tally::default());
+    let mut compacting = Tally::default();
+    let mut otherwise = Tally::default();
     for done in (0..keys / 2).step_by(PUTS_PER_STEP) {
         let is_compacting = compaction.as_ref().is_some_and(|it| !it.is_finished());
         let tally = if is_compacting {
@@ -101,7 +103,8 @@ fn cycle(
         } else {
             &mut otherwise
         };
-        let (count, start) = (PUTS_PER_STEP.min(keys / 2 - done), Instant::now());
+        let count = PUTS_PER_STEP.min(keys / 2 - done);
+        let start = Instant::now();
         rewrite(endpoint, keys, count)?;
         *tally = Tally(tally.0 + count, tally.1 + start.elapsed());
     }
@@ -160,7 +163,8 @@ fn restarts(runtime: &Runtime, server: &mut Server, binaries: &Binaries) -> Resu
     let mut hashes = Vec::new();
     for side in [Side::Ours, Side::Go] {
         scale::kill_and_evict(server)?;
-        let (start, endpoint) = (Instant::now(), server.endpoint());
+        let start = Instant::now();
+        let endpoint = server.endpoint();
         server.respawn_as(binaries.of(side));
         let pids = Mutex::new(server.pid().into_iter().collect());
         let ready = || runtime.block_on(database::wait_for_reads(&endpoint, START_TIMEOUT));

@@ -59,7 +59,8 @@ fn measure(
         VALUE_BYTES,
     ))?;
     std::thread::sleep(SETTLE_TIME);
-    let (before, start) = (Totals::of(&cluster.servers)?, Instant::now());
+    let before = Totals::of(&cluster.servers)?;
+    let start = Instant::now();
     std::thread::sleep(time);
     let after = Totals::of(&cluster.servers)?;
     let member_seconds = start.elapsed().as_secs_f64() * members as f64;

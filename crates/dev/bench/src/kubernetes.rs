@@ -173,7 +173,8 @@ fn measure(
 
 /// Returns the values of a run for [`COLUMNS`].
 pub fn values(outcome: &Outcome) -> Vec<Option<f64>> {
-    let (writes, usage) = (outcome.writes as f64, outcome.usage);
+    let writes = outcome.writes as f64;
+    let usage = outcome.usage;
     let device_megabytes = usage.device_bytes.map(|bytes| bytes as f64 / 1e6);
     vec![
         Some(writes / outcome.seconds),

@@ -231,7 +231,8 @@ impl Workload {
 
 /// Sends `total` requests, spread over all endpoints.
 pub fn execute(endpoints: &[String], workload: &Workload, total: u64) -> Result<Summary, Error> {
-    let (connections, calls) = (workload.connections, workload.calls);
+    let connections = workload.connections;
+    let calls = workload.calls;
     let (method, message, streams) = match workload.kind {
         Kind::Requests {
             method,

@@ -36,7 +36,8 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
 /// Takes the servers through the same phases, and measures their memory after an idle period in
 /// each.
 fn at_rest(args: &Args, binaries: &Binaries) -> Result<Table, Error> {
-    let (keys, idle_time) = (args.restart_keys(), args.idle_time());
+    let keys = args.restart_keys();
+    let idle_time = args.idle_time();
     let note = format!(
         "{keys} keys of {VALUE_BYTES} bytes; each row after {idle_time:?} without a request."
     );

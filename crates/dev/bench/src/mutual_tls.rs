@@ -27,7 +27,8 @@ pub struct MutualTls {
 impl MutualTls {
     /// Issues the certificates.
     pub fn issue() -> Result<Self, Error> {
-        let (dir, issuer) = (tempfile::tempdir()?, Ca::new("bench"));
+        let dir = tempfile::tempdir()?;
+        let issuer = Ca::new("bench");
         let ca = issuer.write(dir.path(), "ca.crt");
         let client = issuer.issue(dir.path(), "client", "apiserver");
         let config = client_config(&ca, &client).map_err(std::io::Error::other)?;

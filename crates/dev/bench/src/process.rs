@@ -89,13 +89,11 @@ pub fn holds_removed_files(pid: u32) -> bool {
 /// Returns the user and system time of all threads of a process, including those that have exited.
 /// `/proc` rounds it to 10 ms.
 fn cpu_time(pid: u32) -> Option<Duration> {
-    let (mut clock, mut time) = (
-        0,
-        libc::timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        },
-    );
+    let mut clock = 0;
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     // SAFETY: each pointer refers to a live local variable of the type that the call writes.
     let is_read = unsafe {
         libc::clock_getcpuclockid(pid.try_into().ok()?, &raw mut clock) == 0

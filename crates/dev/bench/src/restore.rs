@@ -32,11 +32,9 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let mut table = Table::with_subjects("Restore", note, &tools::COLUMNS, &[Side::Ours.label()]);
     let dir = tempfile::tempdir()?;
     let path = |name| dir.path().join(name).display().to_string();
-    let (url, file, member) = (
-        format!("file://{}", path("backups")),
-        path("restored.db"),
-        path("member"),
-    );
+    let url = format!("file://{}", path("backups"));
+    let file = path("restored.db");
+    let member = path("member");
     write_backup(binaries, &url, (args.backup_mib << 20) / VALUE_BYTES)?;
     let binary = binaries.ours.with_file_name("etcdutl");
     for repetition in 0..args.rounds() {
@@ -78,7 +76,8 @@ fn write_backup(binaries: &Binaries, url: &str, keys: usize) -> Result<(), Error
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let (endpoint, now) = (server.endpoint(), |full| BackupNowRequest { full });
+        let endpoint = server.endpoint();
+        let now = |full| BackupNowRequest { full };
         let client = database::connect(&endpoint).await?;
         database::fill(&endpoint, "restore/", keys, VALUE_BYTES).await?;
         // The first request may be satisfied by a copy that began before the last write.

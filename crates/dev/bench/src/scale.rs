@@ -104,7 +104,8 @@ pub fn check_disk_space(needed: f64) -> io::Result<()> {
     if free as f64 >= needed {
         return Ok(());
     }
-    let (free, needed) = (free >> 30, needed as u64 >> 30);
+    let free = free >> 30;
+    let needed = needed as u64 >> 30;
     let problem = format!(
         "{} has {free} GiB free, and this section needs {needed} GiB",
         dir.display()
@@ -169,7 +170,8 @@ impl Subject {
         let cluster = Cluster::start_with(&[binaries.of(side)], &flags, |builder| {
             builder.start_timeout(STEP_TIMEOUT)
         });
-        let (copies, runtime) = (tempfile::tempdir()?, Runtime::new()?);
+        let copies = tempfile::tempdir()?;
+        let runtime = Runtime::new()?;
         Ok(Self {
             cluster,
             keys,
@@ -201,7 +203,8 @@ impl Subject {
 
     /// Writes every `step`th key.
     fn write(&self, step: usize) -> Result<Tails, Error> {
-        let (count, len) = (self.keys / step, self.value_bytes);
+        let count = self.keys / step;
+        let len = self.value_bytes;
         let put = |i| {
             client::put(
                 database::key(PREFIX, i * step),
@@ -377,7 +380,8 @@ pub fn database_file(server: &Server) -> PathBuf {
 
 /// Reads a file from its start to its end.
 pub fn read_file(path: &Path) -> io::Result<()> {
-    let (mut file, mut buffer) = (File::open(path)?, vec![0; 1 << 20]);
+    let mut file = File::open(path)?;
+    let mut buffer = vec![0; 1 << 20];
     while file.read(&mut buffer)? > 0 {}
     Ok(())
 }

@@ -148,7 +148,8 @@ fn measure(
     let endpoint = server.endpoint();
     let done = std::sync::Arc::new(AtomicU64::new(0));
     let background_task = {
-        let (endpoint, done) = (endpoint.clone(), std::sync::Arc::clone(&done));
+        let endpoint = endpoint.clone();
+        let done = std::sync::Arc::clone(&done);
         runtime.spawn(async move { work.run(&endpoint, &backups, &done).await })
     };
     let before = process::sample(server.pid())?;

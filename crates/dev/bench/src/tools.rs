@@ -113,7 +113,8 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let mut table = Table::new("Command-line clients", note, &COLUMNS);
     let dir = tempfile::tempdir()?;
     let servers = Servers::start(binaries, dir.path(), size)?;
-    let (file, member) = (dir.path().join("snapshot.db"), dir.path().join("member"));
+    let file = dir.path().join("snapshot.db");
+    let member = dir.path().join("member");
     let file = file.to_string_lossy();
     let data_dir = format!("--data-dir={}", member.display());
     let cacert = format!("--cacert={}", servers.ca);
@@ -124,7 +125,8 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
         target,
         repeats,
     };
-    let (get, get_by_tls) = (["get", "no such key"], ["get", "no such key", &cacert]);
+    let get = ["get", "no such key"];
+    let get_by_tls = ["get", "no such key", &cacert];
     let save = ["snapshot", "save", &file];
     let status = ["snapshot", "status", &file];
     let restore = ["snapshot", "restore", &file, &data_dir];

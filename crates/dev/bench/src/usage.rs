@@ -35,7 +35,8 @@ impl Usage {
         };
         let heap = || samples().flatten().map(|it| it.anonymous).sum();
         let written = || DeviceCounters::of(members[0].data_dir()).map(|it| it.written_bytes);
-        let (cpu_before, written_before) = (cpu()?, written());
+        let cpu_before = cpu()?;
+        let written_before = written();
         let (result, mut heaps) = process::with_samples(heap, work);
         let result = result?;
         heaps.sort_unstable();

@@ -250,7 +250,8 @@ impl Connection {
         if self.window < 0 {
             let mut excess = -self.window;
             for (start, length) in self.queued_data_frames().into_iter().rev() {
-                (end, excess) = (start, excess - i64::from(length));
+                end = start;
+                excess = excess - i64::from(length);
                 if excess <= 0 {
                     break;
                 }
@@ -263,7 +264,8 @@ impl Connection {
 
     /// Returns the offset and the payload length of each queued DATA frame.
     fn queued_data_frames(&self) -> Vec<(usize, u32)> {
-        let (mut frames, mut at) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut at = 0;
         while let Some(head) = self.output.get(at..at + 9) {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
             if head[3] == DATA {
@@ -288,7 +290,8 @@ impl Connection {
         let mut at = 0;
         while let Some(head) = bytes.get(at..at + 9) {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-            let (kind, flags) = (head[3], head[4]);
+            let kind = head[3];
+            let flags = head[4];
             let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
             let Some(payload) = bytes.get(at + 9..at + 9 + length) else {
                 break;
@@ -401,7 +404,8 @@ mod tests {
     fn reset_fails_only_unfinished_calls() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut connection = Connection::open(&server.local_addr().unwrap().to_string()).unwrap();
-        let (completed, waiting) = (connection.begin("/a"), connection.begin("/a"));
+        let completed = connection.begin("/a");
+        let waiting = connection.begin("/a");
         let mut events = Vec::new();
         let mut handle = |kind, flags, stream, payload: &[u8]| {
             connection.handle_frame(kind, flags, stream, payload, &mut events)

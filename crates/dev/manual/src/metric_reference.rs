@@ -33,6 +33,7 @@ pub(crate) fn metric_reference() -> String {
 
 fn metric_row(metric: &Description) -> String {
     let labels: Vec<String> = metric.labels.iter().map(|label| code(label)).collect();
-    let (name, labels) = (code(&metric.name), labels.join(", "));
+    let name = code(&metric.name);
+    let labels = labels.join(", ");
     row(&[&name, &metric.kind, &labels, &metric.help])
 }

@@ -91,7 +91,8 @@ pub(crate) fn has_auth(process: &Process) -> bool {
 
 /// Sends a request that changes no key. Returns whether the response shows any key.
 async fn probe(member: &Member, caller: &Caller, kind: u64) -> Result<bool, api::Error> {
-    let (is_write, serializable) = (kind == 0, kind == 1);
+    let is_write = kind == 0;
+    let serializable = kind == 1;
     admit(member, serializable).await?;
     if is_write {
         let request = pb::DeleteRangeRequest {

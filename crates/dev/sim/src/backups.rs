@@ -172,10 +172,8 @@ impl World {
         let histories = History::list_all(reader.store.as_ref())?;
         self.report.backups.histories = histories.len();
         for history in &histories {
-            let (line, problems) = (
-                history.line(),
-                reader.verify(history, &|_| Ok(()))?.problems,
-            );
+            let line = history.line();
+            let problems = reader.verify(history, &|_| Ok(()))?.problems;
             if let Some(problem) = problems.first() {
                 return Err(problem.clone().into());
             }
@@ -185,7 +183,8 @@ impl World {
             }
             self.report.backups.branches += history.tips().len().saturating_sub(1);
             for span in line.spans() {
-                let (first, last) = (span.first.revision, span.last.revision);
+                let first = span.first.revision;
+                let last = span.last.revision;
                 let inner: Vec<i64> = (0..RESTORES_PER_SPAN)
                     .map(|_| self.rng.between(first, last))
                     .collect();
@@ -256,8 +255,8 @@ impl World {
             }
         }
         self.report.backups.restores += 1;
-        let ((sums, is_from_start), sum) =
-            (self.oracle.leases_at(revision), lease_checksum(&view)?);
+        let (sums, is_from_start) = self.oracle.leases_at(revision);
+        let sum = lease_checksum(&view)?;
         let is_noted = moment.target() == Target::Revision(revision)
             && revision > moment.manifest().exact_from;
         if is_noted && is_from_start {

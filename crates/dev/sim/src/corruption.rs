@@ -235,13 +235,12 @@ impl World {
         if !leader.member.is_leader() || !leader.member.store().corruption().exists() {
             return false;
         }
-        let (voters, first) = (
-            leader.member.membership().conf_state().voters,
-            leader.member.node().status().first_index,
-        );
+        let voters = leader.member.membership().conf_state().voters;
+        let first = leader.member.node().status().first_index;
         let progress = leader.member.node().progress().unwrap_or_default();
         let following = self.running().filter(|(_, process)| {
-            let (id, last) = (process.member.id, process.member.node().status().last_index);
+            let id = process.member.id;
+            let last = process.member.node().status().last_index;
             let is_active = progress.iter().any(|peer| peer.id == id && peer.active);
             is_active && voters.contains(&id) && last + 1 >= first
         });
@@ -268,7 +267,8 @@ impl World {
         if process.serves {
             self.operators.rolled_back.retain(|other| *other != member);
         }
-        let (subject, is_damaged) = (&process.member, host.damage.has_happened());
+        let subject = &process.member;
+        let is_damaged = host.damage.has_happened();
         let has_cause =
             is_damaged || host.is_diverged || host.has_hit_faults() || host.disk.killed();
         if !has_cause && (subject.is_quarantined() || subject.store().corruption().exists()) {

@@ -62,7 +62,8 @@ impl World {
         let Some(process) = &host.process else {
             return;
         };
-        let (defrags, turn) = (&mut self.defrags, process.standard.defrag.turn());
+        let defrags = &mut self.defrags;
+        let turn = process.standard.defrag.turn();
         let applied = defrags.applied.entry(member).or_default();
         *applied = process.member.applied().max(*applied);
         defrags.claims.retain(|at, claim| {
@@ -106,7 +107,8 @@ impl World {
         let Ok(image) = process.member.backend().snapshot() else {
             return;
         };
-        let (oracle, metrics) = (Arc::clone(&self.oracle), Arc::clone(&host.metrics));
+        let oracle = Arc::clone(&self.oracle);
+        let metrics = Arc::clone(&host.metrics);
         let rewrites = metrics.own.auto_defrags.get();
         let download = process.executor.handle.sleep(DOWNLOAD_TIME);
         process.request(|_| async move {
@@ -148,10 +150,8 @@ impl World {
         if self.operators.has_tampered {
             return None;
         }
-        let (claim, voters) = (
-            &self.defrags.claims[&member],
-            self.oracle.conf_state().voters,
-        );
+        let claim = &self.defrags.claims[&member];
+        let voters = self.oracle.conf_state().voters;
         let is_voter_since = |host: usize, claim: &Claim| {
             let id = &self.hosts[host].id;
             claim.voters.contains(id) && voters.contains(id)

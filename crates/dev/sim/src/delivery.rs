@@ -69,7 +69,8 @@ impl World {
     /// connection.
     pub fn serve(&mut self, from: usize, to: usize, request: Request) {
         let host = &mut self.hosts[to];
-        let (until, is_etcd) = (host.paused_until, host.is_etcd);
+        let until = host.paused_until;
+        let is_etcd = host.is_etcd;
         if until > self.now {
             self.schedule(until, Event::Request { from, to, request });
         } else if let Some(waiting) = &host.waiting {
@@ -144,7 +145,8 @@ impl World {
     }
 
     pub fn arrive(&mut self, packet: Packet) {
-        let (member, until) = (packet.to, self.hosts[packet.to].paused_until);
+        let member = packet.to;
+        let until = self.hosts[packet.to].paused_until;
         if let Some(held) = self.held.get_mut(&member) {
             held.push(packet);
         } else if until > self.now {
@@ -281,7 +283,9 @@ impl World {
     fn finish_transfer(&mut self, transfer: Transfer) {
         let is_received =
             !transfer.is_lost && self.is_awake(transfer.to) && self.receive_database(&transfer);
-        let (from, to, incarnation) = (transfer.from, transfer.message.to, transfer.incarnation);
+        let from = transfer.from;
+        let to = transfer.message.to;
+        let incarnation = transfer.incarnation;
         drop(transfer);
         let host = &self.hosts[from];
         if let Some(process) = host

@@ -75,10 +75,8 @@ impl World {
         if self.hosts[member].forces_new_cluster {
             flags.add("--force-new-cluster");
         }
-        let (seed, listed) = (
-            self.rng.bits(),
-            self.initial_cluster(self.replicas().max(member + 1)),
-        );
+        let seed = self.rng.bits();
+        let listed = self.initial_cluster(self.replicas().max(member + 1));
         let host = &mut self.hosts[member];
         host.initial_cluster = listed;
         host.start_waiting(self.now, flags, self.injected_bug, seed);
@@ -140,7 +138,8 @@ impl World {
         else {
             return;
         };
-        let (id, cluster_id) = (process.member.id, process.member.cluster_id);
+        let id = process.member.id;
+        let cluster_id = process.member.cluster_id;
         let in_other_cluster = |host: &&Host| {
             host.stored_ids()
                 .is_some_and(|(_, other)| other != cluster_id)
@@ -202,7 +201,8 @@ impl World {
         deployment.lost.extend(ids);
         deployment.may_lack_quorum |= !keeps_quorum;
         if is_harmless {
-            (deployment.cluster_id, deployment.initial_voters) = (None, Vec::new());
+            deployment.cluster_id = None;
+            deployment.initial_voters = Vec::new();
             self.oracle.start_over();
         }
         self.terminate(member);
@@ -376,10 +376,8 @@ impl World {
 
     /// Returns whether the voters are exactly the listed members, and there is no learner.
     pub fn is_deployed(&self) -> bool {
-        let (members, (listed, others)) = (
-            self.oracle.conf_state(),
-            self.hosts.split_at(self.replicas()),
-        );
+        let members = self.oracle.conf_state();
+        let (listed, others) = self.hosts.split_at(self.replicas());
         let is_voter = |host: &Host| host.process.is_some() && members.voters.contains(&host.id);
         members.learners.is_empty()
             && members.voters.len() == listed.len()

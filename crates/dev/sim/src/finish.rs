@@ -106,11 +106,14 @@ impl World {
     /// Stops all faults, and starts the members that are down.
     pub fn heal(&mut self) {
         self.network.heal();
-        (self.clients.impatient_percent, self.clients.deadline) = (None, None);
+        self.clients.impatient_percent = None;
+        self.clients.deadline = None;
         for member in 0..self.hosts.len() {
             let host = &mut self.hosts[member];
-            (host.loses_power, host.is_held_down) = (false, false);
-            (host.slow_syncs, host.loses_power_at_start) = ((0, 0), None);
+            host.loses_power = false;
+            host.is_held_down = false;
+            host.slow_syncs = (0, 0);
+            host.loses_power_at_start = None;
             host.misdirected_until = host.misdirected_until.min(self.now);
             host.disk.restart();
             host.disk.clear_faults();
@@ -156,7 +159,8 @@ impl World {
     pub fn describe(&self) -> String {
         let describe_host = |host: &crate::node::Host| {
             let Some(process) = &host.process else {
-                let (id, waits) = (host.id, host.waiting.is_some());
+                let id = host.id;
+                let waits = host.waiting.is_some();
                 let idles = host.waiting.as_ref().is_some_and(Waiting::is_idle);
                 return format!(
                     "{} ({id:x}) is down (gone: {}, waits: {waits}, idles: {idles})",

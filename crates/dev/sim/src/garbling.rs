@@ -122,7 +122,8 @@ pub fn simulate_garbled(input: &[u8]) -> bool {
     let dir = scratch_dir();
     let mut world = World::new(&script, dir.path());
     for host in &mut world.hosts {
-        (host.garbler, host.is_etcd) = (Arc::clone(&garbler), false);
+        host.garbler = Arc::clone(&garbler);
+        host.is_etcd = false;
     }
     world.run(&script);
     world.report();

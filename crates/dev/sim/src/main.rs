@@ -81,9 +81,11 @@ fn replay_file(file: &str) -> ExitCode {
 }
 
 fn run(time_limit: Duration, first: u64, runs: usize, fault: Option<Action>) -> ExitCode {
-    let (start, mut last_progress) = (Instant::now(), Instant::now());
+    let start = Instant::now();
+    let mut last_progress = Instant::now();
     let mut total = Report::default();
-    let (mut seeds_run, mut unreached) = (0, Goal::all());
+    let mut seeds_run = 0;
+    let mut unreached = Goal::all();
     let scripts = (first..).flat_map(|seed| match fault {
         Some(fault) => vec![generate::focused_on(fault, seed)],
         None => generate::all_families(seed).into(),

@@ -46,10 +46,8 @@ impl World {
         self.terminate(member);
         self.keep_volume(member);
         let host = &mut self.hosts[member];
-        let (mut ids, copy) = (
-            host.held_ids(),
-            host.earlier_volumes[count - 1 - ago % count].clone(),
-        );
+        let mut ids = host.held_ids();
+        let copy = host.earlier_volumes[count - 1 - ago % count].clone();
         host.restore_volume(&copy).expect("the disk of a member");
         host.rollback = Some(Rollback::Unaware);
         if let Some(deployment) = &mut self.deployment {
@@ -84,10 +82,8 @@ impl World {
         else {
             return;
         };
-        let (last, newest) = (
-            process.member.node().status().last_index,
-            self.oracle.newest_term(),
-        );
+        let last = process.member.node().status().last_index;
+        let newest = self.oracle.newest_term();
         messages.retain(|message| match message.r#type() {
             MsgPreVote | MsgPreVoteResp | MsgVote | MsgVoteResp => false,
             MsgApp | MsgHeartbeat => message.term >= newest,

@@ -244,7 +244,8 @@ impl World {
         for number in 0..self.hosts.len() {
             let host = &mut self.hosts[number];
             if host.is_expected && is_member(host.id) {
-                (host.is_expected, host.gone) = (false, false);
+                host.is_expected = false;
+                host.gone = false;
                 self.start(number);
             }
         }

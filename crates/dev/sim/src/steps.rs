@@ -11,10 +11,8 @@ const MAX_RECONNECT_MICROS: usize = 50_000;
 impl World {
     /// Executes a step. A step that is not applicable at the moment does nothing.
     pub fn step(&mut self, step: Step) {
-        let (member, other) = (
-            self.resolve_host(step.member),
-            self.resolve_host(step.a as usize),
-        );
+        let member = self.resolve_host(step.member);
+        let other = self.resolve_host(step.a as usize);
         match step.action {
             Action::Put => self.send_numbered_put(member, step.a),
             Action::LargePut => self.send_padded_put(member, step.a, step.b as usize),
@@ -58,7 +56,9 @@ impl World {
     }
 
     fn fault(&mut self, member: usize, other: usize, step: Step) {
-        let (now, a, b) = (self.now, step.a, step.b);
+        let now = self.now;
+        let a = step.a;
+        let b = step.b;
         let later = now + a * MS;
         let host = &mut self.hosts[member];
         match step.action {

@@ -56,7 +56,8 @@ impl World {
     /// Returns whether all running members agree on the versions, their storage has followed, and
     /// no version change is pending.
     pub fn agrees_on_versions(&self) -> bool {
-        let (states, own) = (self.version_states(), Some(Version::RELEASE));
+        let states = self.version_states();
+        let own = Some(Version::RELEASE);
         states.iter().all(|state| {
             let next = membership::decide_cluster_version(state.cluster, own, &state.downgrade);
             *state == states[0]

@@ -121,7 +121,9 @@ impl Watcher {
             });
         }
         if reached > self.delivered {
-            (self.delivered, self.last_progress, self.silent_switches) = (reached, now, 0);
+            self.delivered = reached;
+            self.last_progress = now;
+            self.silent_switches = 0;
         }
         self.log.observations.push(Observation {
             endpoint: member,
@@ -169,11 +171,9 @@ impl World {
         if !is_usable || silent || self.rng.below(150) == 0 {
             return self.reconnect_watcher(number);
         }
-        let (reads, requests_progress, max_items) = (
-            self.rng.below(3) == 0,
-            self.rng.below(5) == 0,
-            self.rng.below(6),
-        );
+        let reads = self.rng.below(3) == 0;
+        let requests_progress = self.rng.below(5) == 0;
+        let max_items = self.rng.below(6);
         let Some(process) = &mut self.hosts[at].process else {
             return;
         };

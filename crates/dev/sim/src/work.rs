@@ -81,7 +81,8 @@ impl World {
     }
 
     fn perform(&mut self, member: usize, work: Work) -> Result<(), String> {
-        let (now, choice) = (self.now, self.rng.below(100));
+        let now = self.now;
+        let choice = self.rng.below(100);
         let Some(process) = self.hosts[member].enter(now) else {
             return Ok(());
         };
@@ -213,7 +214,8 @@ impl World {
         let Some(process) = &mut self.hosts[member].process else {
             return;
         };
-        let (now, tick) = (process.now(), process.raft.next_tick());
+        let now = process.now();
+        let tick = process.raft.next_tick();
         let is_due = tick.is_some_and(|tick| tick <= now);
         let wanted = [
             (Work::Consensus, process.raft.is_awake() || is_due, 1, 200),
@@ -287,7 +289,10 @@ impl World {
         };
         match event {
             member::Event::Leaderless => process.listens = true,
-            member::Event::Published => (process.listens, process.serves) = (true, true),
+            member::Event::Published => {
+                process.listens = true;
+                process.serves = true;
+            }
             member::Event::Removed if !process.scheduled.contains(&Work::Leave) => {
                 process.scheduled.push(Work::Leave);
                 self.schedule_work(member, Work::Leave, MS);

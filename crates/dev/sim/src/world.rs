@@ -461,7 +461,8 @@ impl World {
             }
             Ok(()) => {}
             Err(StartFailure::MarkedCorrupt) => {
-                (host.marked_corrupt, host.gone) = (true, true);
+                host.marked_corrupt = true;
+                host.gone = true;
                 return;
             }
             Err(StartFailure::Fault | StartFailure::NoPeer) => {
@@ -490,7 +491,8 @@ impl World {
         }
         let host = &mut self.hosts[member];
         if host.process.is_some() {
-            (host.exited_at, host.stopping_since) = (self.now, None);
+            host.exited_at = self.now;
+            host.stopping_since = None;
         }
         host.kill();
         if std::mem::take(&mut host.loses_power) {

@@ -218,7 +218,8 @@ impl Cluster {
     /// # Panics
     /// If the request is rejected or the member fails to start.
     pub async fn join(&mut self, through: usize, binary: &Path, learner: bool) -> u64 {
-        let (index, id) = (self.servers.len(), self.add(through, binary, learner).await);
+        let index = self.servers.len();
+        let id = self.add(through, binary, learner).await;
         let ready = self.servers[index].wait_ready();
         ready.unwrap_or_else(|error| panic!("{error}"));
         id
@@ -229,7 +230,8 @@ impl Cluster {
     /// # Panics
     /// If the request is rejected.
     pub async fn add(&mut self, through: usize, binary: &Path, learner: bool) -> u64 {
-        let (client, peer) = (Port::reserve(), Port::reserve());
+        let client = Port::reserve();
+        let peer = Port::reserve();
         let url = format!("{}://127.0.0.1:{}", self.scheme(), peer.number());
         let request = api::etcdserverpb::MemberAddRequest {
             peer_urls: vec![url.clone()],

@@ -53,8 +53,10 @@ impl IsolationFixture {
         tokio::time::sleep(SECOND / 2).await;
         let pid = server.pid().unwrap();
         let baseline_mib = resident_mib(pid);
-        let (peak, finished) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
-        let (monitor_peak, monitor_finished) = (Arc::clone(&peak), Arc::clone(&finished));
+        let peak = Arc::<AtomicU64>::default();
+        let finished = Arc::<AtomicBool>::default();
+        let monitor_peak = Arc::clone(&peak);
+        let monitor_finished = Arc::clone(&finished);
         tokio::spawn(async move {
             while !monitor_finished.load(Ordering::Relaxed) {
                 monitor_peak.fetch_max((resident_mib(pid) * 100.0) as u64, Ordering::Relaxed);

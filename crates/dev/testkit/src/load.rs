@@ -181,10 +181,8 @@ impl Ledger {
             violations.extend(reconcile(key, history, found.get(key).copied()));
         }
         for (key, history) in &mut self.pairs {
-            let (a, b) = (
-                found.get(&format!("{key}/a")),
-                found.get(&format!("{key}/b")),
-            );
+            let a = found.get(&format!("{key}/a"));
+            let b = found.get(&format!("{key}/b"));
             if a != b {
                 violations.push(format!(
                     "{key}: transaction applied partially: {a:?} and {b:?}"

@@ -52,10 +52,8 @@ pub struct S3Server {
 impl S3Server {
     /// Starts MinIO.
     pub fn minio() -> Result<Self, Skip> {
-        let (dir, ports) = (
-            TempDir::new().expect("a temporary directory"),
-            [Port::reserve(), Port::reserve()],
-        );
+        let dir = TempDir::new().expect("a temporary directory");
+        let ports = [Port::reserve(), Port::reserve()];
         // A directory in the drive is a bucket.
         std::fs::create_dir_all(dir.path().join("drive").join(BUCKET))
             .expect("the directory is writable");
@@ -76,11 +74,10 @@ impl S3Server {
 
     /// Starts Garage, which accepts every conditional put.
     pub fn garage() -> Result<Self, Skip> {
-        let (dir, ports) = (
-            TempDir::new().expect("a temporary directory"),
-            [Port::reserve(), Port::reserve()],
-        );
-        let (home, [s3, rpc]) = (dir.path().display(), ports.each_ref().map(Port::number));
+        let dir = TempDir::new().expect("a temporary directory");
+        let ports = [Port::reserve(), Port::reserve()];
+        let home = dir.path().display();
+        let [s3, rpc] = ports.each_ref().map(Port::number);
         let config = format!(
             "metadata_dir = '{home}/meta'\ndata_dir = '{home}/data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
              rpc_bind_addr = '127.0.0.1:{rpc}'\nrpc_public_addr = '127.0.0.1:{rpc}'\nrpc_secret = '{SECRET}'\n\

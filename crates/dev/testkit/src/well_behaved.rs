@@ -46,7 +46,8 @@ impl WellBehavedClient {
     /// Starts the client on its own connection.
     pub fn start(url: &str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (url, stop_flag) = (url.to_owned(), Arc::clone(&stop));
+        let url = url.to_owned();
+        let stop_flag = Arc::clone(&stop);
         Self {
             stop,
             task: tokio::spawn(async move {

@@ -72,7 +72,8 @@ fn address<'r>(report: &'r Value, key: &str) -> &'r str {
 }
 
 fn post(endpoint: &str, path: &str, body: &Value) -> Value {
-    let (mut stream, body) = (TcpStream::connect(endpoint).unwrap(), body.to_string());
+    let mut stream = TcpStream::connect(endpoint).unwrap();
+    let body = body.to_string();
     let head = format!("POST {path} HTTP/1.0\r\nContent-Length: {}", body.len());
     write!(stream, "{head}\r\n\r\n{body}").unwrap();
     let response = std::io::read_to_string(stream).unwrap();
@@ -190,7 +191,8 @@ fn advertised_port_zero_stays_without_a_listener_of_its_scheme() {
 
 #[test]
 fn member_with_peer_port_zero_forms_a_cluster_with_a_reachable_one() {
-    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other_dir = tempfile::tempdir().unwrap();
     let port = testkit::ports::Port::reserve();
     let fixed = format!("http://127.0.0.1:{}", port.number());
     let cluster = format!("--initial-cluster=zero={FREE},fixed={fixed}");

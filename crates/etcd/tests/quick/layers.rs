@@ -49,7 +49,8 @@ fn no_crate_depends_on_a_higher_layer() {
         // Tests may use any crate.
         for dependency in dependencies.filter(|dependency| dependency["kind"] != "dev") {
             if let Some(other) = layer(&root, &dependency["path"]) {
-                let (from, to) = (&package["name"], &dependency["name"]);
+                let from = &package["name"];
+                let to = &dependency["name"];
                 assert!(other <= own, "{from} depends on {to}, in a higher layer");
                 checked += 1;
             }

@@ -60,7 +60,8 @@ pub(super) fn request(
             ));
         }
     };
-    let (prefix, from_key) = (flags.get(&PREFIX), flags.get(&FROM_KEY));
+    let prefix = flags.get(&PREFIX);
+    let from_key = flags.get(&FROM_KEY);
     if prefix && from_key {
         return Err(Failure::arguments(FROM_KEY_AND_PREFIX));
     }
@@ -83,7 +84,8 @@ pub(super) fn request(
 }
 
 fn warn(key: &[u8], end: &[u8], err: &mut cli::Output) -> Result<(), Failure> {
-    let (key, end) = (go_compat::quote_bytes(key), go_compat::quote_bytes(end));
+    let key = go_compat::quote_bytes(key);
+    let end = go_compat::quote_bytes(end);
     writeln!(
         err,
         "Warning: Keys between {key} and {end} will be deleted. Please interrupt the command within next 2 seconds to \

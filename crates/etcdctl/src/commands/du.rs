@@ -87,7 +87,8 @@ async fn list(
     measure: Option<Measure>,
     limit: usize,
 ) -> Result<PrefixUsage, Error> {
-    let (mut usage, mut from) = (PrefixUsage::default(), Bytes::new());
+    let mut usage = PrefixUsage::default();
+    let mut from = Bytes::new();
     loop {
         let wanted = measure.map_or(limit - usage.children.len(), |_| usize::MAX);
         let request = UsageRequest {

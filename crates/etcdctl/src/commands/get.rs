@@ -237,7 +237,8 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<RangeRequest, F
             "get command needs one argument as key and an optional argument as range_end",
         ));
     };
-    let (prefix, from_key) = (flags.get(&PREFIX), flags.get(&FROM_KEY));
+    let prefix = flags.get(&PREFIX);
+    let from_key = flags.get(&FROM_KEY);
     if prefix && from_key {
         return Err(Failure::arguments(FROM_KEY_AND_PREFIX));
     }
@@ -301,7 +302,8 @@ pub(super) fn serializable(consistency: &str) -> Result<bool, Failure> {
 }
 
 fn sorting(flags: &Flags) -> Result<(SortOrder, SortTarget), Failure> {
-    let (order, target) = (flags.get(&ORDER), flags.get(&SORT_BY));
+    let order = flags.get(&ORDER);
+    let target = flags.get(&SORT_BY);
     let order = match order.to_uppercase().as_str() {
         "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,

@@ -37,7 +37,8 @@ async fn lock(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             "lock takes a lock name argument and an optional command to execute",
         ));
     };
-    let (name, argv) = (name.clone(), argv.to_vec());
+    let name = name.clone();
+    let argv = argv.to_vec();
     let client = ctl.client().await?;
     let session = Session::new(&client, ttl(ctl)).await;
     let session = session.map_err(Failure::error)?;

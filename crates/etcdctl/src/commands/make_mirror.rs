@@ -101,7 +101,8 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let source = ctl.config().await?;
     let to = connect::client(config(ctl, &source, destination, user, password)).await?;
     let from = ctl.client().await?;
-    let (prefix, mut dest_prefix) = (ctl.flag(&PREFIX), ctl.flag(&DEST_PREFIX));
+    let prefix = ctl.flag(&PREFIX);
+    let mut dest_prefix = ctl.flag(&DEST_PREFIX);
     if !dest_prefix.is_empty() && ctl.flag(&NO_DEST_PREFIX) {
         return Err(Failure::arguments(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
@@ -122,7 +123,8 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             .max(1),
         total: Arc::default(),
     };
-    let (total, mut out) = (Arc::clone(&mirror.total), ctl.call.out.clone());
+    let total = Arc::clone(&mirror.total);
+    let mut out = ctl.call.out.clone();
     let report = async {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
@@ -152,7 +154,8 @@ fn config(
     let mut config = source.clone();
     config.endpoints = vec![destination];
     config.tls = use_tls.then_some(tls);
-    (config.user, config.password) = (user, password);
+    config.user = user;
+    config.password = password;
     config.token = String::new();
     config
 }

@@ -111,7 +111,8 @@ async fn grant_permission(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             "role grant command requires role name, permission type, and key",
         ));
     }
-    let (name, kind) = (proto_string(role)?, cli::text(kind));
+    let name = proto_string(role)?;
+    let kind = cli::text(kind);
     let kind = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| Failure::arguments(format!("invalid permission type: {kind}")))?;
     let (key, range_end) = permission_range(ctl, keys)?;
@@ -167,7 +168,8 @@ fn missing(what: &str) -> Failure {
 /// the keyspace.
 fn permission_range(ctl: &Ctl<'_>, keys: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Failure> {
     const OPEN_RANGE_END: &[u8] = b"\0";
-    let (prefix, from_key) = (ctl.flag(&PREFIX), ctl.flag(&FROM_KEY));
+    let prefix = ctl.flag(&PREFIX);
+    let from_key = ctl.flag(&FROM_KEY);
     let conflict = "--from-key and --prefix flags are mutually exclusive";
     let range_end = match keys {
         [] => return Err(missing("the command requires a key")),

@@ -87,7 +87,8 @@ async fn top(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         "bytes" => TopOrder::Bytes,
         _ => return Err(Failure::arguments("--sort-by must be load, time or bytes")),
     };
-    let (all, mut clients) = (endpoints(ctl).await?, Vec::new());
+    let all = endpoints(ctl).await?;
+    let mut clients = Vec::new();
     let limit = match ctl.flag(&LIMIT) {
         0 => DEFAULT_LIMIT,
         limit => limit,
@@ -106,7 +107,8 @@ async fn top(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         order,
         limit: limit as usize,
     };
-    let (results, interval) = (survey.run().await, ctl.flag(&INTERVAL));
+    let results = survey.run().await;
+    let interval = ctl.flag(&INTERVAL);
     let is_live = ctl.style().format == Format::Simple && std::io::stdout().is_terminal();
     if is_live && !interval.is_zero() && !results.tops.is_empty() {
         let mut stop = StopSignal::new()?;

@@ -92,7 +92,8 @@ struct Line<'a> {
 impl Line<'_> {
     /// The error for a line of which etcdctl would silently ignore a part.
     fn rejected(self, what: &str, cause: &str) -> Failure {
-        let (text, number) = (cli::text(self.text), self.number);
+        let text = cli::text(self.text);
+        let number = self.number;
         invalid(format!("{what}: {text} (line {number}: {cause})"))
     }
 }
@@ -136,7 +137,8 @@ impl Input {
             if line.is_empty() {
                 return Ok(());
             }
-            let (text, number) = (line.trim_ascii(), self.number);
+            let text = line.trim_ascii();
+            let number = self.number;
             if !text.is_empty() {
                 let cause = "text after the end of the transaction; each empty line ends a section";
                 return Err(Line { text, number }.rejected("invalid txn request", cause));
@@ -151,7 +153,8 @@ fn compare(source: Line<'_>) -> Result<Compare, Failure> {
     let shown = cli::text(line);
     let malformed = |more: &str| invalid(format!("malformed comparison: {shown}{more}"));
     let open = position(line, |byte| byte == b'(').ok_or_else(|| malformed(""))?;
-    let (target, parts) = (cli::text(&line[..open]), Parts::scan(&line[open + 1..]));
+    let target = cli::text(&line[..open]);
+    let parts = Parts::scan(&line[open + 1..]);
     let operator = cli::text(parts.operator);
     let Some(value) = parts.value else {
         let key = go_compat::quote_bytes(&parts.key);
@@ -224,7 +227,8 @@ impl<'a> Parts<'a> {
         let (operator, rest) = rest.split_at(end.unwrap_or(rest.len()));
         parts.operator = operator;
         if let Some((value, rest)) = literal(rest) {
-            (parts.value, parts.rest) = (Some(value), rest);
+            parts.value = Some(value);
+            parts.rest = rest;
         }
         parts
     }
@@ -267,7 +271,8 @@ fn operation(ctl: &mut Ctl<'_>, source: Line<'_>) -> Result<RequestOp, Failure> 
         }
         _ => return Err(unknown()),
     };
-    let (flags, args) = (&parsed.flags, &parsed.args);
+    let flags = &parsed.flags;
+    let args = &parsed.args;
     let request = match parsed.path[1].name() {
         "put" | "get" if args.len() > 2 => {
             return Err(rejected(

@@ -87,7 +87,8 @@ impl WatchArgs {
                 "bad number of arguments (found separator --, but no commands)",
             ));
         }
-        let (key, range_end) = (variable(KEY_VAR), variable(RANGE_END_VAR));
+        let key = variable(KEY_VAR);
+        let range_end = variable(RANGE_END_VAR);
         if key.is_empty() && !range_end.is_empty() {
             let range_end = go_compat::quote_bytes(&range_end);
             let message = format!("{KEY_VAR} is empty but got {RANGE_END_VAR}={range_end}");
@@ -278,8 +279,9 @@ async fn interactive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             Err(message) => writeln!(ctl.call.err, "{message}")?,
             Ok((watch_args, request)) => {
                 let watcher = Watcher::new(ctl, watch_args)?;
-                let (client, progress_requests, failed) =
-                    (client.clone(), progress_sender.subscribe(), failed.clone());
+                let client = client.clone();
+                let progress_requests = progress_sender.subscribe();
+                let failed = failed.clone();
                 tokio::spawn(async move {
                     if let Err(failure) = watcher.watch(client, request, progress_requests).await {
                         // Fails only if the process is already exiting.

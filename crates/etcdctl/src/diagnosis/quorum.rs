@@ -92,9 +92,11 @@ impl Prober {
     }
 
     async fn probe(&self, endpoint: &str) -> Probe {
-        let (mut state, mut list) = (State::Unusable, None);
+        let mut state = State::Unusable;
+        let mut list = None;
         if let Ok(client) = self.client.at(endpoint) {
-            let (endpoints, strict) = ([endpoint.to_owned()], client.with_leader());
+            let endpoints = [endpoint.to_owned()];
+            let strict = client.with_leader();
             let local = MemberListRequest {
                 linearizable: false,
             };
@@ -103,7 +105,8 @@ impl Prober {
                     .abort(&endpoints, strict.status(StatusRequest {})),
                 self.failures.abort(&endpoints, client.member_list(local)),
             );
-            (state, list) = (state_of(status.map(|status| status.leader)), listed.ok());
+            state = state_of(status.map(|status| status.leader));
+            list = listed.ok();
         }
         let endpoint = endpoint.to_owned();
         Probe {
@@ -222,7 +225,8 @@ fn states(rows: &[Row]) -> String {
 fn report(rows: &[Row]) -> Vec<String> {
     let voters = rows.iter().filter(|row| row.is_voter);
     let responding = voters.clone().filter(|row| row.state.responds()).count();
-    let (voters, leaderless) = (voters.count(), "no member that responds has a leader.");
+    let voters = voters.count();
+    let leaderless = "no member that responds has a leader.";
     let needed = voters / 2 + 1;
     let counts = format!("{responding} of {voters} voters responded, and a quorum needs {needed}.");
     let restart = "start or reconnect the missing voters. If they are lost for good, see \

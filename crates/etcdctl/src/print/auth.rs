@@ -133,7 +133,8 @@ impl Printable for RoleInfo<'_> {
 }
 
 fn push_permission(permission: &Permission, lines: &mut Lines) {
-    let (key, end) = (&permission.key[..], &permission.range_end[..]);
+    let key = &permission.key[..];
+    let end = &permission.range_end[..];
     lines.bytes(b"\t");
     if end.is_empty() {
         lines.bytes(key);

@@ -39,7 +39,8 @@ fn encoded(header: Option<&ResponseHeader>) -> Vec<u8> {
 
 impl Printable for LeaseGrantResponse {
     fn simple(&self, lines: &mut Lines) {
-        let (id, ttl) = (LeaseId(self.id), self.ttl);
+        let id = LeaseId(self.id);
+        let ttl = self.ttl;
         lines.line(format_args!("lease {id} granted with TTL({ttl}s)"));
     }
 
@@ -67,7 +68,8 @@ impl Printable for LeaseGrantResponse {
 
 impl Printable for LeaseKeepAliveResponse {
     fn simple(&self, lines: &mut Lines) {
-        let (id, ttl) = (LeaseId(self.id), self.ttl);
+        let id = LeaseId(self.id);
+        let ttl = self.ttl;
         lines.line(format_args!("lease {id} keepalived with TTL({ttl})"));
     }
 
@@ -104,7 +106,9 @@ pub struct LeaseTimeToLive<'a> {
 impl Printable for LeaseTimeToLive<'_> {
     fn simple(&self, lines: &mut Lines) {
         let response = self.response;
-        let (id, ttl, granted) = (LeaseId(response.id), response.ttl, response.granted_ttl);
+        let id = LeaseId(response.id);
+        let ttl = response.ttl;
+        let granted = response.granted_ttl;
         if granted == 0 && ttl == -1 {
             return lines.line(format_args!("lease {id} already expired"));
         }

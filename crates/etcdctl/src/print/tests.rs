@@ -204,7 +204,9 @@ fn leases() {
     let printed = <pb::ResponseHeader as prost::Message>::decode(&*encoded).unwrap();
     assert_eq!(printed, HEADER);
 
-    (response.id, response.ttl, response.granted_ttl) = (0x123, -1, 0);
+    response.id = 0x123;
+    response.ttl = -1;
+    response.granted_ttl = 0;
     response.keys.clear();
     let expired = LeaseTimeToLive {
         response: &response,

@@ -135,7 +135,8 @@ impl EndpointTop {
 
     /// Returns the line with the totals.
     pub fn summary(&self) -> String {
-        let (top, total) = (&self.top, self.top.total.clone().unwrap_or_default());
+        let top = &self.top;
+        let total = self.top.total.clone().unwrap_or_default();
         format!(
             "{}, last {}: {} requests, {}, {} received, {} sent ({} to watchers)",
             self.endpoint,
@@ -205,7 +206,8 @@ fn state(watcher: &Watcher) -> &'static str {
 }
 
 fn watcher_row(watcher: &Watcher) -> [String; 5] {
-    let (key, end) = (printable(&watcher.key), &watcher.range_end);
+    let key = printable(&watcher.key);
+    let end = &watcher.range_end;
     let keys = if end.is_empty() {
         key
     } else if *end == client::prefix_end(&watcher.key) {
@@ -266,7 +268,8 @@ impl Printable for Vec<EndpointTop> {
 
 impl JsonFields for EndpointTop {
     fn members(&self, object: &mut Object<'_>) {
-        let (top, total) = (&self.top, self.top.total.clone().unwrap_or_default());
+        let top = &self.top;
+        let total = self.top.total.clone().unwrap_or_default();
         object.always("endpoint", &self.endpoint);
         object.always(
             "member_id",

@@ -298,7 +298,8 @@ fn choices(lineage: &Lineage) -> String {
     let newest = lineage.0.iter().map(|history| history.ended).max();
     let newest = newest.filter(|time| !is_in_future(*time));
     let describe = |history: &Outline| {
-        let (first, last) = (history.first, history.last);
+        let first = history.first;
+        let last = history.last;
         let mut line = format!(
             "\n  --history {}   {}",
             history.id,
@@ -390,7 +391,8 @@ fn check_time(line: &Line, target: Target) -> Result<(), Error> {
     if time <= last.time {
         return Ok(());
     }
-    let (asked, end) = (format_time(time), format_time(last.time));
+    let asked = format_time(time);
+    let end = format_time(last.time);
     if is_in_future(time) {
         return Err(Error::Other(format!(
             "{asked} is in the future; the backup ends at {end}"
@@ -448,7 +450,8 @@ mod tests {
     /// Selects by time between history 1, which has this end and this last reading of its clock, and
     /// its descendant 2, which lasted from -8 to -7. All times are in hours from now.
     fn select(end: i64, reading: i64, time: i64) -> Result<Id, String> {
-        let (store, now) = (Memory::default(), clock::backup_time());
+        let store = Memory::default();
+        let now = clock::backup_time();
         let at = |hours: i64| now.add_micros(hours * HOUR);
         let exact = |hours: i64| (at(hours), at(hours));
         write(&store, Id(1), None, [exact(-12), (at(end), at(reading))]);

@@ -90,7 +90,8 @@ impl Backups<'_> {
         let at = self.select(&[target])?;
         let moment = self.moment(at, target)?;
         check_replaceable(path)?;
-        let (fs, mut name) = (disk::for_file(path), path.as_os_str().to_owned());
+        let fs = disk::for_file(path);
+        let mut name = path.as_os_str().to_owned();
         name.push(".part");
         let part = PathBuf::from(name);
         let file = fs
@@ -154,8 +155,10 @@ impl Backups<'_> {
         let at = self.select(&[target])?;
         let moment = self.moment(at, target)?;
         let dirs = options.dirs();
-        let (fs, log) = (dirs.file_system_to_create(), wal::Options::for_tools());
-        let (interrupt, history) = (self.interrupt, self.histories[at].id);
+        let fs = dirs.file_system_to_create();
+        let log = wal::Options::for_tools();
+        let interrupt = self.interrupt;
+        let history = self.histories[at].id;
         let mut marker = Marker::restored_from(&self.url, moment.manifest());
         // Going back to a moment before the encryption began does not turn it off.
         match self.histories[at].is_encrypted(self.reader.store.as_ref()) {

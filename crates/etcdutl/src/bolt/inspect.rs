@@ -71,7 +71,8 @@ impl BucketTree {
         push_json_string(&mut name, &self.name, Escape::Html);
         // Go prints invalid UTF-8 as an escaped replacement character.
         let name = name.replace('\u{fffd}', "\\ufffd");
-        let (outer, inner) = (" ".repeat(indent), " ".repeat(indent + 4));
+        let outer = " ".repeat(indent);
+        let inner = " ".repeat(indent + 4);
         write!(
             out,
             "{{\n{inner}\"name\": {name},\n{inner}\"keyN\": {}",

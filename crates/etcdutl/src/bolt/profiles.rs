@@ -42,7 +42,8 @@ impl Profiles {
             let path = path.as_deref();
             path.map(|path| create(path, kind)).transpose()
         };
-        let (cpu, memory) = (file(&self.cpu, "cpu")?, file(&self.memory, "memory")?);
+        let cpu = file(&self.cpu, "cpu")?;
+        let memory = file(&self.memory, "memory")?;
         let block = file(&self.block, "block")?;
         let recording = |file| match Recording::start() {
             Ok(recording) => Ok((file, recording)),
@@ -84,7 +85,8 @@ impl ActiveProfiles {
 
 fn create(path: &Path, kind: &str) -> Result<File, Error> {
     File::create(path).map_err(|error| {
-        let (name, error) = (path.display(), os_error(&error));
+        let name = path.display();
+        let error = os_error(&error);
         let quoted = quote(&path.to_string_lossy());
         Error::Other(format!(
             "bench: could not create {kind} profile {quoted}: open {name}: {error}"

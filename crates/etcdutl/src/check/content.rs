@@ -43,7 +43,9 @@ impl Content {
         found: &Inspection,
         interrupt: &Interrupt,
     ) -> Result<Self, Error> {
-        let (mut live, mut revision, mut records) = (LiveKeys::new(), 0, 0);
+        let mut live = LiveKeys::new();
+        let mut revision = 0;
+        let mut records = 0;
         database.visit(Bucket::Key, &mut |key, value| {
             let (at, deleted) = Revision::parse(key)?;
             revision = at.main;
@@ -131,7 +133,8 @@ impl Content {
 /// Compares the database with the snapshot and the WAL, as the server does at startup. Without a
 /// usable WAL, the database is accepted as it is.
 fn review(stored: &StoredMembers, found: &Inspection) -> Review {
-    let (log, at) = (&found.log, found.log.snapshot());
+    let log = &found.log;
+    let at = found.log.snapshot();
     // A received database that is not installed yet leaves a gap between the old database and the log.
     if log.corruption.is_some() || at.index > stored.index {
         return Review {

@@ -30,7 +30,8 @@ impl Inspection {
     }
 
     fn missing_database(&self) -> Option<Problem> {
-        let (db, start) = (self.dirs.db(), self.log.snapshot().index);
+        let db = self.dirs.db();
+        let start = self.log.snapshot().index;
         if self.log.corruption.is_some() || self.is_before_v3() {
             None
         } else if self.log.ids.node_id == 0 {
@@ -53,7 +54,8 @@ impl Inspection {
     }
 
     fn missing_log(&self) -> Problem {
-        let (applied, wal) = (self.applied(), self.dirs.wal.display());
+        let applied = self.applied();
+        let wal = self.dirs.wal.display();
         // On an unused database, the member would start as a new one.
         let effect = match applied {
             0 => Effect::Unknown,
@@ -66,7 +68,8 @@ impl Inspection {
     }
 
     fn log_damage(&self) -> Option<Problem> {
-        let (log, applied) = (&self.log, self.applied());
+        let log = &self.log;
+        let applied = self.applied();
         let Some(corruption) = &log.corruption else {
             // A corrupt length field in the middle also looks like a torn tail, but then
             // acknowledged entries follow it.
@@ -95,7 +98,8 @@ impl Inspection {
     }
 
     fn gap_before_log(&self) -> Option<Problem> {
-        let (applied, start) = (self.applied(), self.log.snapshot().index);
+        let applied = self.applied();
+        let start = self.log.snapshot().index;
         let is_from_v2 = applied == 0 && self.file.as_ref().is_some_and(SnapshotFile::is_before_v3);
         let is_lost = applied < start && !is_from_v2 && !self.dirs.received_db(start).exists();
         is_lost.then(|| Effect::Fails.of(format!(

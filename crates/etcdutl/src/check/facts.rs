@@ -9,7 +9,8 @@ use super::{Content, Inspection, V2Summary};
 impl Inspection {
     /// Returns a heading and a one-line description for each part of the directory.
     pub fn facts(&self) -> Vec<(&'static str, String)> {
-        let (content, cluster) = (self.content.as_ref(), self.cluster());
+        let content = self.content.as_ref();
+        let cluster = self.cluster();
         let cluster = cluster.as_ref();
         let of_log = cluster.filter(|_| self.has_wal);
         let aside = "a removed member has set this data aside; etcdutl recover can bring it back";
@@ -33,7 +34,8 @@ impl Inspection {
 
     /// Names the member and the cluster that the WAL belongs to.
     fn describe_member(&self, cluster: &Cluster) -> String {
-        let (id, cluster_id) = (self.log.ids.node_id, self.log.ids.cluster_id);
+        let id = self.log.ids.node_id;
+        let cluster_id = self.log.ids.cluster_id;
         let own = cluster
             .members
             .iter()

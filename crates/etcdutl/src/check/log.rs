@@ -123,7 +123,8 @@ impl Log {
             Some(first) => format!("entries {first} to {}", self.last),
             None => "no entries".to_owned(),
         };
-        let (HardState { commit, term, .. }, start) = (&self.state, self.snapshot().index);
+        let HardState { commit, term, .. } = &self.state;
+        let start = self.snapshot().index;
         format!(
             "{entries}, committed up to {commit} in term {term}; latest snapshot at entry {start}"
         )

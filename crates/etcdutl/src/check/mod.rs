@@ -131,7 +131,8 @@ pub fn check(
         Some(other) => format!("did you mean {}?", other.display()),
         None if entries.next().is_none() => "it is empty".to_owned(),
         None => {
-            let (snap, wal) = (dirs.snap.display(), dirs.wal.display());
+            let snap = dirs.snap.display();
+            let wal = dirs.wal.display();
             format!("there is no database in {snap} and no WAL in {wal}")
         }
     };
@@ -143,7 +144,8 @@ impl Inspection {
     /// Describes a directory without reading it, as if it were empty.
     pub fn vacant(dir: &Path, wal_dir: Option<&Path>) -> Self {
         let (dirs, live) = DataDir::locate(dir, wal_dir);
-        let (named, log) = (DataDir::new(dir, None).root, Log::default());
+        let named = DataDir::new(dir, None).root;
+        let log = Log::default();
         Self {
             // The operator's spelling, unless commands could not use it.
             dir: if named == dir { dir.into() } else { named },
@@ -314,7 +316,8 @@ impl Inspection {
 
     /// Fails if the directory is a file, or lies inside a data directory.
     fn require_directory(&self) -> Result<(), Error> {
-        let (root, db) = (&self.dirs.root, self.dirs.db());
+        let root = &self.dirs.root;
+        let db = self.dirs.db();
         files::must_exist(root)?;
         if !root.is_dir() || self.dirs.is_member_dir() && !self.is_set_aside() {
             return Err(Error::NoDataDir(root.clone()));

@@ -31,7 +31,8 @@ impl Inspection {
     /// Adds the effect of the entries that a start replays. A killed member has not saved its last
     /// changes in the database.
     pub(super) fn replay(&mut self) {
-        let (log, start) = (&self.log, self.replay_start());
+        let log = &self.log;
+        let start = self.replay_start();
         let snapshot = || snapshot_members(&log.snapshot(), self.file.as_ref(), log.settings());
         let stored = self.replay_base().map(|it| it.review.members.clone());
         let base = stored.or_else(|| snapshot().document);
@@ -85,7 +86,8 @@ impl Inspection {
     /// Returns how the member runs once it has opened its files. Like the server, it asks for the
     /// plan at each stage of opening the log.
     fn run(&self, force: bool) -> Result<Run, Refusal> {
-        let (mut survey, intent) = (Survey::default(), intent(force, None));
+        let mut survey = Survey::default();
+        let intent = intent(force, None);
         survey.state = self.state.clone();
         let mut ask = |log| {
             survey.log = log;
@@ -134,7 +136,8 @@ impl Inspection {
 
     /// Returns the problem of a log that ends before the database, if the plan has found one.
     fn short_log(&self, run: &Result<Run, Refusal>) -> Option<Problem> {
-        let (applied, last) = (self.applied(), self.log.last_index());
+        let applied = self.applied();
+        let last = self.log.last_index();
         let with = |advice: &str| {
             Effect::Planned.of(format!(
                 "The WAL ends at entry {last}, before the database, which ends at entry {applied}. {advice}"
@@ -166,7 +169,8 @@ impl Inspection {
     /// Describes what a member would do if it were started on the directory.
     pub fn start(&self) -> String {
         const ADVICE: &str = "do not start this member until it is repaired";
-        let (effect, run) = (self.worst_effect(), self.run(false));
+        let effect = self.worst_effect();
+        let run = self.run(false);
         let first = match (effect, run, self.v2_start()) {
             (Some(Effect::Fails), ..) | (_, Err(_), _) => return format!("fails; {ADVICE}"),
             (Some(Effect::Unknown), ..) => {

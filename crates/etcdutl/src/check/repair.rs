@@ -45,8 +45,10 @@ impl Inspection {
 
     /// Replaces the WAL with one that starts at the database's consistent index.
     fn replace_wal(&self, fs: &Arc<dyn Fs>, options: Options) -> Result<String, Error> {
-        let (dirs, cluster) = (&self.dirs, self.cluster().unwrap_or_default());
-        let (index, ids) = (self.applied(), self.log.ids.encode_to_vec());
+        let dirs = &self.dirs;
+        let cluster = self.cluster().unwrap_or_default();
+        let index = self.applied();
+        let ids = self.log.ids.encode_to_vec();
         let snapshot = WalSnapshot {
             index,
             term: self.content.as_ref().map_or(0, |it| it.position.term),

@@ -257,7 +257,8 @@ fn get(call: &mut Invocation) -> Result<(), Failure> {
     let bucket = bolt::bucket(&database, names).map_err(Failure::error)?;
     let value = bucket.get(&key).map_err(Failure::error)?;
     let value = value.ok_or_else(|| {
-        let (text, hex) = (go_compat::quote_bytes(&key), go_compat::hex_bytes(&key));
+        let text = go_compat::quote_bytes(&key);
+        let hex = go_compat::hex_bytes(&key);
         Failure::error(format!(
             "Error key not found for key: {text} hex: \"{hex}\""
         ))

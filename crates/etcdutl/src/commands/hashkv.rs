@@ -28,10 +28,12 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     // Print only the result and errors.
     logging::set_level(logging::Level::Error);
     let file = &call.string_args()[0];
-    let (revision, timeout) = (call.flags.get(&REV), lock_timeout(call));
+    let revision = call.flags.get(&REV);
+    let timeout = lock_timeout(call);
     let result =
         interruptible(|interrupt| crate::hash_kv(Path::new(file), revision, timeout, interrupt))?;
-    let (at, compacted) = (result.hash_revision, result.compact_revision);
+    let at = result.hash_revision;
+    let compacted = result.compact_revision;
     let columns = [
         OutputValue::new("hash", "Hash", "hash", result.hash),
         OutputValue::new("hash revision", "Hash revision", "hashRevision", at),

@@ -71,7 +71,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     if call.flags.get(&UNDO) {
         return run_undo(call);
     }
-    let (dirs, wal_dirs) = (call.string_args(), call.flags.get(&WAL_DIR));
+    let dirs = call.string_args();
+    let wal_dirs = call.flags.get(&WAL_DIR);
     let backup =
         Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
     if dirs.is_empty() && backup.is_none() {
@@ -84,8 +85,9 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             "--wal-dir needs one path for each data directory",
         ));
     }
-    let (is_json, timeout, wants_apply) =
-        (is_json(call)?, lock_timeout(call), call.flags.get(&APPLY));
+    let is_json = is_json(call)?;
+    let timeout = lock_timeout(call);
+    let wants_apply = call.flags.get(&APPLY);
     let paths = dirs.iter().enumerate().map(|(at, dir)| {
         let wal_dir = wal_dirs.get(at).filter(|dir| !dir.is_empty());
         (Path::new(dir), wal_dir.map(Path::new))
@@ -293,7 +295,9 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
         facts.extend(problems(survivor).into_iter().map(|it| ("PROBLEM", it)));
     }
     facts.extend(recovery.backup.iter().map(|BackupEnd { manifest, .. }| {
-        let (history, end, time) = (manifest.history, manifest.end, format_time(manifest.time));
+        let history = manifest.history;
+        let end = manifest.end;
+        let time = format_time(manifest.time);
         (
             "Backup",
             format!(
@@ -340,7 +344,8 @@ fn links_to_json(live: &DataDir) -> Value {
 
 fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
     let directory = |survivor: &Inspection| {
-        let (content, remnant) = (survivor.content.as_ref(), survivor.remnant());
+        let content = survivor.content.as_ref();
+        let remnant = survivor.remnant();
         json!({
             "path": survivor.dir.to_string_lossy(),
             "member_id": survivor.has_wal.then_some(remnant.member_id),
@@ -352,15 +357,18 @@ fn to_json(recovery: &Recovery, applied: Option<&Applied>) -> Value {
         })
     };
     let set_aside = recovery.set_aside.iter().map(|data| {
-        let (path, found) = (data.dir.to_string_lossy(), data.has_lost_entries.as_ref());
+        let path = data.dir.to_string_lossy();
+let found = data.has_lost_entries.as_ref();
         json!({ "path": path, "has_lost_entries": found.ok(), "problem": found.err(), "command": data.command() })
     });
     let backup = recovery.backup.as_ref().map(|BackupEnd { manifest, problem, .. }| {
-        let (end, time) = (manifest.end, format_time(manifest.time));
+        let end = manifest.end;
+let time = format_time(manifest.time);
         json!({ "history": manifest.history, "revision": end.revision, "index": end.index, "time": time, "problem": problem })
     });
     let newer = recovery.newer().iter().map(|newer| {
-        let (id, last) = (newer.history.id, newer.history.last);
+        let id = newer.history.id;
+let last = newer.history.last;
         json!({ "history": id, "revision": last.revision, "time": format_time(last.time), "descendant": newer.is_descendant })
     });
     let steps = recovery.steps(applied.is_some());

@@ -120,10 +120,8 @@ fn read_version(dir: &Path) -> Result<Option<String>, Error> {
 fn write_version(dir: &Path, text: &str) -> Result<(), Error> {
     let fs = DataDir::new(dir, None).file_system_to_create();
     disk::create_dir_durably(fs.as_ref(), dir, 0o700).map_err(Error::file("mkdir", dir))?;
-    let (path, temporary): (PathBuf, PathBuf) = (
-        dir.join(VERSION_FILE),
-        dir.join(format!("{VERSION_FILE}.tmp")),
-    );
+    let path: PathBuf = dir.join(VERSION_FILE);
+    let temporary: PathBuf = dir.join(format!("{VERSION_FILE}.tmp"));
     let options = OpenOptions {
         truncate: true,
         mode: 0o644,

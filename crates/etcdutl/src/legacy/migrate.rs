@@ -151,7 +151,8 @@ impl MigrateV2 {
                 copy_database(fs, &from, &new.db(), self.timeout, interrupt)?;
             }
             let added = write_member(fs, new, &history, &additions, interrupt)?;
-            (migrated.revisions, migrated.leases) = (added.revisions, added.leases);
+            migrated.revisions = added.revisions;
+            migrated.leases = added.leases;
             migrated.hash = state_hash(&new.db(), &cluster, interrupt)?;
             interrupt.check()
         })?;
@@ -262,7 +263,8 @@ fn write_member(
     catch_up::catch_up(fs, &new.db(), &history.entries, interrupt)?;
     let added = records::add(fs, &new.db(), additions)?;
     save_snapshot(fs, &new.snap, additions.cluster, additions.position)?;
-    let (metadata, state) = (&history.metadata, &history.state);
+    let metadata = &history.metadata;
+    let state = &history.state;
     let options = wal::Options::for_tools();
     create_empty_wal(fs, &new.wal, metadata, additions.position, state, options)?;
     Ok(added)

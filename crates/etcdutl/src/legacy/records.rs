@@ -117,7 +117,8 @@ fn find_existing<'k>(
     keys: &'k [NewKey],
 ) -> Result<(i64, BTreeMap<&'k [u8], ExistingKey>), Error> {
     let names: BTreeSet<&[u8]> = keys.iter().map(|key| &key.name[..]).collect();
-    let (mut last, mut found) = (0, BTreeMap::new());
+    let mut last = 0;
+    let mut found = BTreeMap::new();
     let bucket = tx
         .view(Bucket::Key.name().as_bytes())?
         .ok_or(bbolt::Error::BucketNotFound)?;

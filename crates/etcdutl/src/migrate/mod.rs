@@ -126,7 +126,8 @@ fn plan_error(error: StorageVersionError) -> Error {
 
 /// Returns the operation that sets the storage version without any migration steps.
 fn force_version(target: Version) -> Op {
-    let (bucket, key) = (Bucket::Meta, Bytes::from_static(b"storageVersion"));
+    let bucket = Bucket::Meta;
+    let key = Bytes::from_static(b"storageVersion");
     if target < Version::V3_6 {
         tracing::warn!("forcefully cleared storage version");
         return Op::Delete { bucket, key };

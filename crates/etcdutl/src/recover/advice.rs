@@ -121,10 +121,12 @@ impl Recovery {
 
     /// Returns the steps to a single-member cluster.
     fn first_steps(&self, first: &Member, is_applied: bool) -> Vec<Step> {
-        let (home, name) = (self.home(), &first.name);
+        let home = self.home();
+        let name = &first.name;
         let text = "Make sure that no other member of the old cluster can start again.";
         let mut steps = vec![step(text, [])];
-        let (mut command, usual) = (start(&home.live, first), "with its other usual flags");
+        let mut command = start(&home.live, first);
+        let usual = "with its other usual flags";
         let mut text = format!("Start {name}, {usual}.");
         if matches!(self.method, Method::Force(_)) && !is_applied {
             steps.extend(self.forcing_preparations());
@@ -197,7 +199,8 @@ impl Recovery {
                 path_word(&db)
             ),
         };
-        let (cluster, token) = (shell_word(&initial_cluster([first])), self.token());
+        let cluster = shell_word(&initial_cluster([first]));
+        let token = self.token();
         keep::restore_into(home, |dirs| {
             let flags = identity_flags(dirs, first);
             format!("{restore} {flags} --initial-cluster {cluster} --initial-cluster-token {token}")
@@ -255,11 +258,10 @@ impl Recovery {
 
     /// Returns the step that adds `old`, the last member of `cluster`.
     fn addition(&self, old: &Member, cluster: &[Member]) -> Step {
-        let (first, member) = (&cluster[0], named(old));
-        let (name, urls) = (
-            shell_word(&member.name),
-            shell_word(&member.peer_urls.join(",")),
-        );
+        let first = &cluster[0];
+        let member = named(old);
+        let name = shell_word(&member.name);
+        let urls = shell_word(&member.peer_urls.join(","));
         // A voter that fails to start would cost the quorum again.
         let role = if self.has_learners() {
             " --learner"
@@ -292,7 +294,8 @@ impl Recovery {
 
     /// Returns a command that makes `first` promote the learner `name`, once that has started.
     fn promotion(&self, first: &Member, name: &str) -> String {
-        let (program, row) = (self.program(first), format!(", started, {name}, "));
+        let program = self.program(first);
+        let row = format!(", started, {name}, ");
         // The pipe would hide a prompt for the password.
         let id = format!(
             "{program} member list </dev/null | grep -F {} | cut -d, -f1",
@@ -390,10 +393,8 @@ fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
     });
     let keys = keys.chain(backup.lacks_key().then(|| KEY_PLACEHOLDER.to_owned()));
     let keys: String = keys.flat_map(|key| [" --identity ".into(), key]).collect();
-    let (url, history) = (
-        word(&source.url, source.directory()),
-        shell_word(&source.history),
-    );
+    let url = word(&source.url, source.directory());
+    let history = shell_word(&source.history);
     let time = format_time(backup.manifest.time);
     format!("etcdutl backup restore {url} --history {history} --to-time {time}{keys}")
 }
@@ -417,18 +418,17 @@ pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>)
 
 /// Returns the flags that the server and a restore have in common.
 fn identity_flags(dirs: &DataDir, member: &Member) -> String {
-    let (name, dir, wal) = (
-        shell_word(&member.name),
-        path_word(&dirs.root),
-        wal_flag(dirs),
-    );
+    let name = shell_word(&member.name);
+    let dir = path_word(&dirs.root);
+    let wal = wal_flag(dirs);
     let urls = shell_word(&member.peer_urls.join(","));
     format!("--name {name} --data-dir {dir}{wal} --initial-advertise-peer-urls {urls}")
 }
 
 /// Returns the command that starts a member.
 fn start(dirs: &DataDir, member: &Member) -> String {
-    let (flags, peers) = (identity_flags(dirs, member), listen_urls(&member.peer_urls));
+    let flags = identity_flags(dirs, member);
+    let peers = listen_urls(&member.peer_urls);
     let command = format!("etcd {flags} --listen-peer-urls {peers}");
     if member.client_urls.is_empty() {
         return command;

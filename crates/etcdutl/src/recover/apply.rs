@@ -74,7 +74,9 @@ impl Recovery {
         match (self.method, &self.backup) {
             (Method::Backup, Some(backup)) => {
                 let mut backups = Backups::open(&backup.source, interrupt)?;
-                let (leases, others, bump) = (Leases::Keep, OtherFiles::Reject, Bump::Automatic);
+                let leases = Leases::Keep;
+                let others = OtherFiles::Reject;
+                let bump = Bump::Automatic;
                 backups.restore_data_dir(backup.target, leases, &restore, others, bump)?;
             }
             (Method::Database(_), _) => {
@@ -107,7 +109,8 @@ fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Res
     entries.retain(|entry| fs.exists(&from.join(&entry.name)));
     let open = |path: &Path, how| fs.open(path, how).map_err(Error::file("open", path));
     for entry in entries {
-        let (from, to) = (from.join(&entry.name), to.join(&entry.name));
+        let from = from.join(&entry.name);
+        let to = to.join(&entry.name);
         let source = open(&from, OpenOptions::read())?;
         let target = open(&to, OpenOptions::create())?;
         let len = source.len().map_err(Error::file("stat", &from))?;
@@ -124,7 +127,8 @@ fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Res
 
 /// Does what a start with `--force-new-cluster` does.
 fn force(fs: &Arc<dyn Fs>, dirs: &DataDir, old: &Inspection) -> Result<(), Error> {
-    let (applied, empty) = (old.applied(), Membership::new(old.log.settings()));
+    let applied = old.applied();
+    let empty = Membership::new(old.log.settings());
     let content = old.content.as_ref().filter(|_| applied > 0);
     let members = content.map_or(&empty, |it| &it.review.members);
     let start = wal::newest_snapshot(fs.as_ref(), &dirs.wal)?.unwrap_or_default();

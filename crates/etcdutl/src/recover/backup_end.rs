@@ -66,9 +66,11 @@ impl BackupEnd {
         } else {
             read_other_histories(&source, interrupt)?
         };
-        let (knows_others, lineage) = (lineage.is_some(), lineage.unwrap_or_default());
+        let knows_others = lineage.is_some();
+        let lineage = lineage.unwrap_or_default();
         let at = backups.select(&[Target::Latest])?;
-        let (history, id) = (&backups.histories[at], backups.histories[at].id);
+        let history = &backups.histories[at];
+        let id = backups.histories[at].id;
         if own.is_empty() && survivors.iter().any(|it| it.content.is_some()) {
             tracing::warn!(
                 history = %id,
@@ -149,7 +151,8 @@ fn narrow(
         return Ok(());
     };
     let choices = lineage.0.iter().map(|it| {
-        let (first, last) = (it.first, it.last);
+        let first = it.first;
+        let last = it.last;
         format!("\n  --history {}   {}", it.id, Span { first, last })
     });
     Err(Error::Other(format!(

@@ -76,7 +76,8 @@ pub(super) fn put_back(home: &Inspection) -> String {
         let files = if stays { "/*" } else { "" };
         format!("cp -a {}{files} {}", path_word(from), path_word(to))
     };
-    let (old, live) = (&home.dirs, &home.live);
+    let old = &home.dirs;
+    let live = &home.live;
     let mut commands = Vec::from_iter(command(home, "mv"));
     commands.push(copy(&old.member, &live.member, member_stays(home)));
     let wal = live
@@ -108,7 +109,8 @@ fn staying_parts(home: &Inspection) -> Vec<&Path> {
 
 /// Returns where `path` is after [`move_aside`], if that moves it.
 pub(super) fn moved(live: &DataDir, path: &Path) -> Option<PathBuf> {
-    let (member, path) = (live.member.canonicalize().ok()?, path.canonicalize().ok()?);
+    let member = live.member.canonicalize().ok()?;
+    let path = path.canonicalize().ok()?;
     Some(place(live).member.join(path.strip_prefix(member).ok()?))
 }
 
@@ -131,7 +133,8 @@ pub(super) fn restore_into(home: &Inspection, restore: impl Fn(&DataDir) -> Stri
         return restore(live);
     }
     let staging = live.moved_to(&unused_name(&live.root.join(STAGING_DIR), ""));
-    let (from, to) = (path_word(&staging.root), path_word(&live.root));
+    let from = path_word(&staging.root);
+    let to = path_word(&live.root);
     let mut parts = vec![format!("mkdir -m 700 {from}")];
     parts.extend(user.map(|(uid, gid)| format!("chown {uid}:{gid} {from}")));
     parts.push(restore(&staging));
@@ -139,7 +142,8 @@ pub(super) fn restore_into(home: &Inspection, restore: impl Fn(&DataDir) -> Stri
         let names = staying_parts(home).into_iter();
         let dirs = names.map(|name| (staging.member.join(name), live.member.join(name)));
         for (new, old) in dirs.chain([(staging.member.clone(), live.member.clone())]) {
-            let (new, old) = (path_word(&new), path_word(&old));
+            let new = path_word(&new);
+            let old = path_word(&old);
             parts.push(format!(
                 "find {new}/ {ENTRIES} -exec mv -t {old}/ {{}} + && rmdir {new}"
             ));
@@ -153,12 +157,15 @@ pub(super) fn restore_into(home: &Inspection, restore: impl Fn(&DataDir) -> Stri
 
 /// If the place exists by the time that the command runs, `mkdir` fails and nothing else happens.
 fn command(home: &Inspection, verb: &str) -> Option<String> {
-    let (live, kept) = (&home.live, place(&home.live));
+    let live = &home.live;
+    let kept = place(&home.live);
     let contents = |from: &Path, test: &str, to: &Path| {
-        let (from, to) = (path_word(from), path_word(to));
+        let from = path_word(from);
+        let to = path_word(to);
         format!("mkdir {to} && find {from}/ {test} -exec {verb} -t {to} {{}} +")
     };
-    let (member, root) = (path_word(&live.member), path_word(&kept.root));
+    let member = path_word(&live.member);
+    let root = path_word(&kept.root);
     let mut parts = vec![format!("mkdir -m 700 {root}")];
     if member_stays(home) {
         let names = staying_parts(home);
@@ -166,7 +173,8 @@ fn command(home: &Inspection, verb: &str) -> Option<String> {
         test.extend(names.iter().map(|it| format!("! -name {}", path_word(it))));
         parts.push(contents(&live.member, &test.join(" "), &kept.member));
         for name in names {
-            let (from, to) = (live.member.join(name), kept.member.join(name));
+            let from = live.member.join(name);
+            let to = kept.member.join(name);
             parts.push(contents(&from, ENTRIES, &to));
         }
     } else if live.member.symlink_metadata().is_ok() {

@@ -10,7 +10,9 @@ use crate::check::Inspection;
 impl Recovery {
     /// Returns which copy holds the most.
     pub fn choice(&self) -> String {
-        let (dir, index, revision) = (self.home().dir.display(), self.kept, self.revision());
+        let dir = self.home().dir.display();
+        let index = self.kept;
+        let revision = self.revision();
         let most = format!("holds the most: entries up to {index}, revision {revision}");
         let choice = match self.method {
             Method::Restart => "the directories form a quorum; start their members".to_owned(),
@@ -60,13 +62,15 @@ impl Recovery {
         };
         let mut parts = Vec::new();
         for Newer { history, .. } in &backup.newer {
-            let (id, last) = (history.id, history.last.revision);
+            let id = history.id;
+            let last = history.last.revision;
             parts.push(format!("the writes in history {id} up to revision {last}"));
         }
         if !backup.knows_others {
             parts.push("any later writes in the other histories, which could not be listed".into());
         }
-        let (first, last) = (self.revision() + 1, backup.last_revision);
+        let first = self.revision() + 1;
+        let last = backup.last_revision;
         if last >= first && last > backup.manifest.end.revision {
             // A directory's revision does not count the entries that are only in its WAL.
             let verb = match self.method {
@@ -91,7 +95,8 @@ impl Recovery {
             _ => self.discarded_entries(),
         };
         if count > 0 {
-            let (first, last) = (self.kept + 1, self.kept + count);
+            let first = self.kept + 1;
+            let last = self.kept + count;
             parts.push(format!(
                 "entries {first} to {last}, which may have been acknowledged but are uncommitted or unreadable here"
             ));
@@ -100,7 +105,8 @@ impl Recovery {
             return parts;
         }
         for survivor in &self.survivors {
-            let (dir, live) = (survivor.dir.display(), &survivor.live);
+            let dir = survivor.dir.display();
+            let live = &survivor.live;
             parts.extend(survivor.lacks_wal.then(|| {
                 format!("any later entries in the WAL of {dir}, which was not found (if it is elsewhere, pass --wal-dir)")
             }));
@@ -143,13 +149,15 @@ impl Recovery {
 
 impl std::fmt::Display for Newer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (id, last) = (self.history.id, self.history.last);
+        let id = self.history.id;
+        let last = self.history.last;
         let relation = if self.is_descendant {
             "descends from that backup"
         } else {
             "ends later than that backup"
         };
-        let (revision, time) = (last.revision, format_time(last.time));
+        let revision = last.revision;
+        let time = format_time(last.time);
         write!(
             f,
             "history {id} {relation}: revision {revision}, as of {time}"

@@ -100,7 +100,8 @@ fn exact_members(it: &Inspection) -> Option<&Membership> {
 /// Returns the index and a description of the first conf change of `one` that `other` lacks,
 /// although it has committed that index. In one log, there is none.
 pub(super) fn missed_change(one: &Inspection, other: &Inspection) -> Option<(u64, String)> {
-    let (ours, theirs) = (exact_members(one)?, exact_members(other)?);
+    let ours = exact_members(one)?;
+    let theirs = exact_members(other)?;
     let removed = ours.removed().filter(|id| theirs.member(*id).is_some());
     let is_unknown = |id: &u64| theirs.member(*id).is_none() && !theirs.is_removed(*id);
     let added = ours.members().map(|it| it.id).filter(is_unknown);
@@ -110,12 +111,10 @@ pub(super) fn missed_change(one: &Inspection, other: &Inspection) -> Option<(u64
     } else {
         ("added", "does not know it")
     };
-    let (end, one, other, id) = (
-        other.committed(),
-        one.dir.display(),
-        other.dir.display(),
-        Hex(id),
-    );
+    let end = other.committed();
+    let one = one.dir.display();
+    let other = other.dir.display();
+    let id = Hex(id);
     let facts = format!(
         "{one} has {verb} member {id} by entry {index}, but {other} {state} at entry {end}"
     );
@@ -125,7 +124,8 @@ pub(super) fn missed_change(one: &Inspection, other: &Inspection) -> Option<(u64
 /// Returns the index at which a directory has removed member `id`, or else added it. Without the
 /// entry and without a record of a fork, the result is a later index.
 fn changed_by(it: &Inspection, id: u64) -> u64 {
-    let (is_removed, end) = (it.members.is_removed(id), it.committed());
+    let is_removed = it.members.is_removed(id);
+    let end = it.committed();
     let logged = it.log.members.last_change(end, |change| match change {
         Change::Add { member, .. } => member.id == id && !is_removed,
         Change::Remove(removed) => *removed == id && is_removed,
@@ -157,7 +157,8 @@ pub(super) fn check_revisions(copies: &[Origin]) -> Result<(), Error> {
     let mut known: Vec<_> = known.collect();
     known.sort_unstable();
     let contradiction = known.windows(2).find(|two| {
-        let ((index, revision), (next_index, next_revision)) = (two[0].0, two[1].0);
+        let (index, revision) = two[0].0;
+        let (next_index, next_revision) = two[1].0;
         revision > next_revision || index == next_index && revision != next_revision
     });
     let Some(two) = contradiction else {
@@ -211,7 +212,8 @@ mod tests {
             ..Entry::default()
         });
         copy.log.members.extend(&change);
-        (copy.log.last, copy.log.state.commit) = (committed, committed);
+        copy.log.last = committed;
+        copy.log.state.commit = committed;
         copy
     }
 

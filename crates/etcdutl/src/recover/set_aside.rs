@@ -45,7 +45,8 @@ impl SetAside {
 
     /// Returns the command that recovers from it.
     pub fn command(&self) -> String {
-        let (dir, wal) = (path_word(&self.dir), wal_flag(&self.live));
+        let dir = path_word(&self.dir);
+        let wal = wal_flag(&self.live);
         format!("etcdutl recover {dir}{wal}")
     }
 }
@@ -57,7 +58,8 @@ impl std::fmt::Display for SetAside {
             Ok(false) => "has no committed entry that the chosen copy is known to lack",
             Err(reason) => &format!("could not be compared ({reason})"),
         };
-        let (dir, command) = (self.dir.display(), self.command());
+        let dir = self.dir.display();
+        let command = self.command();
         write!(
             f,
             "{dir} was set aside, and {finding}. To recover from it instead, run: {command}"

@@ -83,7 +83,8 @@ impl Restore {
         interrupt: &Interrupt,
     ) -> Result<(), Error> {
         self.run_with(fs, log, OtherFiles::Reject, interrupt, |path| {
-            let (snapshot, skip_check) = (&self.snapshot, self.skip_hash_check);
+            let snapshot = &self.snapshot;
+            let skip_check = self.skip_hash_check;
             let digest = copy::copy(fs.as_ref(), snapshot, path, skip_check, interrupt)?;
             let filled = Filled {
                 is_verified: digest == copy::Digest::Verified,

@@ -147,7 +147,8 @@ fn check_detects_and_repairs_stale_wal_of_single_member() {
     server.stop();
     let dir = server.data_dir().to_path_buf();
     let text = dir.to_str().unwrap();
-    let (log, old) = (dir.join("member/wal"), dir.join("member/old"));
+    let log = dir.join("member/wal");
+    let old = dir.join("member/old");
     testkit::files::copy_dir(&log, &old);
     server.restart().unwrap();
     for i in 0..20 {
@@ -217,7 +218,8 @@ fn assert_owner(path: &Path, owner: (u32, u32)) {
 #[test]
 fn files_that_root_creates_keep_the_owner_of_the_data_directory() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let (home, backups) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let home = tempfile::tempdir().unwrap();
+    let backups = tempfile::tempdir().unwrap();
     let [served, restored] = ["served", "restored"].map(|name| {
         let dir = home.path().join(name);
         std::fs::create_dir(&dir).unwrap();

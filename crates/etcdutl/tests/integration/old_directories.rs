@@ -64,7 +64,8 @@ fn without_ttl_key(report: &str) -> String {
 
 /// Returns the length, modification time and inode of every file.
 fn stamps(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime, u64)> {
-    let (mut stamps, mut open) = (BTreeMap::new(), vec![dir.to_path_buf()]);
+    let mut stamps = BTreeMap::new();
+    let mut open = vec![dir.to_path_buf()];
     while let Some(path) = open.pop() {
         for entry in std::fs::read_dir(path).unwrap() {
             let path = entry.unwrap().path();
@@ -231,7 +232,8 @@ fn the_printed_undo_of_a_migration_puts_back_a_separate_wal() {
 fn migration_in_place_never_takes_a_linked_wal_off_its_volume() {
     let unpacked = old::unpack("3.4.15-mixed");
     let dir = unpacked.member("m1");
-    let (wal, elsewhere) = (dir.join("member/wal"), dir.with_file_name("volume"));
+    let wal = dir.join("member/wal");
+    let elsewhere = dir.with_file_name("volume");
     std::fs::rename(&wal, &elsewhere).unwrap();
     std::os::unix::fs::symlink(&elsewhere, &wal).unwrap();
     let migrated = ok(&["migrate-v2", text(&dir)]);
@@ -290,7 +292,8 @@ fn migration_preserves_key_order_and_leases() {
         ("3.2.32-mixed", 31),
     ] {
         let unpacked = old::unpack(name);
-        let (dir, new) = (unpacked.member("m1"), unpacked.root().join("new"));
+        let dir = unpacked.member("m1");
+        let new = unpacked.root().join("new");
         let before = stamps(&dir);
         ok(&["migrate-v2", text(&dir), "--output", text(&new), "--leases"]);
         assert_eq!(stamps(&dir), before, "{name}");
@@ -360,7 +363,8 @@ fn a_migration_does_not_depend_on_the_clock() {
 #[test]
 fn the_migration_hash_covers_the_ttls_of_leases() {
     let at = |time| migrate_with_leases("3.4.15-mixed", &["--as-of", time]);
-    let (first, second) = (at("2026-12-20T00:00:00Z"), at("2026-12-20T00:00:01Z"));
+    let first = at("2026-12-20T00:00:00Z");
+    let second = at("2026-12-20T00:00:01Z");
     assert_eq!(line(&first, "Migrated"), line(&second, "Migrated"));
     assert_ne!(line(&first, "Hash"), line(&second, "Hash"));
     let expired = at("2027-01-01T00:00:00Z");
@@ -400,7 +404,8 @@ Next        start etcd on {0}
 #[test]
 fn migration_replaces_separate_wal_dir() {
     let unpacked = old::unpack("3.3.27-v2only");
-    let (dir, log) = (unpacked.member("m1"), unpacked.root().join("log"));
+    let dir = unpacked.member("m1");
+    let log = unpacked.root().join("log");
     std::fs::rename(dir.join("member/wal"), &log).unwrap();
     let without = run(&["migrate-v2", text(&dir)]);
     assert!(
@@ -511,7 +516,8 @@ fn backup_starts_as_single_member_with_all_keys() {
     let etcdctl = need!(interop::etcdctl(Version::V35));
     for name in ["3.4.15-mixed", "3.5.16-two-members", "3.3.27-v3"] {
         let unpacked = old::unpack(name);
-        let (dir, copy) = (unpacked.member("m1"), unpacked.root().join("copy"));
+        let dir = unpacked.member("m1");
+        let copy = unpacked.root().join("copy");
         let before = stamps(&dir);
         ok(&[
             "backup",
@@ -541,7 +547,8 @@ fn backup_starts_as_single_member_with_all_keys() {
 fn a_migrated_member_still_knows_that_it_may_not_vote() {
     const MARKER: &str = "member/incomplete-log";
     let unpacked = old::unpack("3.5.35-mixed");
-    let (dir, new) = (unpacked.member("m1"), unpacked.root().join("new"));
+    let dir = unpacked.member("m1");
+    let new = unpacked.root().join("new");
     std::fs::write(dir.join(MARKER), "lost-volume\n").unwrap();
     ok(&["migrate-v2", text(&dir), "--output", text(&new)]);
     ok(&["migrate-v2", text(&dir)]);

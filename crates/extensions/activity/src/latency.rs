@@ -38,7 +38,8 @@ impl Latencies {
     /// Returns the latency, within 10%, that a `share` of the calls stayed below. Returns `None` if
     /// there were no calls.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
-        let (wanted, mut sum) = (self.count() * share, 0.0);
+        let wanted = self.count() * share;
+        let mut sum = 0.0;
         let bucket = self.0.iter().position(|count| {
             sum += count;
             sum > wanted

@@ -90,8 +90,10 @@ impl Activity {
             watched: if request.is_watch { sent } else { 0.0 },
         };
         window.total += counts;
-        let (total, hasher) = (&window.total, &self.hasher);
-        let (method, user) = (request.method, request.user.unwrap_or_default());
+        let total = &window.total;
+        let hasher = &self.hasher;
+        let method = request.method;
+        let user = request.user.unwrap_or_default();
         window
             .methods
             .add(hasher.hash_one(method), || method, counts, total);

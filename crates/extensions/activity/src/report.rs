@@ -36,7 +36,8 @@ impl Activity {
             seconds => Duration::from_secs(seconds.into()).min(longest),
         };
         let first = self.window_number(now.checked_sub(wanted).unwrap_or(self.started));
-        let (mut total, mut tables) = (Counts::default(), <[Table; 6]>::default());
+        let mut total = Counts::default();
+        let mut tables = <[Table; 6]>::default();
         for shard in &self.shards {
             for number in first..=self.window_number(now) {
                 // Copy one window at a time, so that the shard's thread hardly waits.
@@ -60,7 +61,8 @@ impl Activity {
             connections,
             methods,
         ] = tables;
-        let (since, limit) = (self.started + WINDOW * first as u32, limit(request));
+        let since = self.started + WINDOW * first as u32;
+        let limit = limit(request);
         TopResponse {
             header: None,
             window_millis: now.saturating_duration_since(since).as_millis() as u64,

@@ -121,13 +121,16 @@ mod tests {
 
     #[test]
     fn estimates_a_heavy_load_from_few_samples_and_keeps_large_requests() {
-        let (sampler, start) = (Sampler::new(), Instant::now());
+        let sampler = Sampler::new();
+        let start = Instant::now();
         let took = Duration::from_micros(20);
-        let (mut estimate, mut samples) = (0.0, 0);
+        let mut estimate = 0.0;
+        let mut samples = 0;
         for number in 0..2_000_000_u32 {
             let now = start + Duration::from_micros(10) * number;
             if let Some(weight) = sampler.sample(now, 300, took) {
-                (estimate, samples) = (estimate + weight, samples + 1);
+                estimate = estimate + weight;
+                samples = samples + 1;
             }
             if number % 100_000 == 0 {
                 assert_eq!(sampler.sample(now, 16 << 20, took), Some(1.0));

@@ -23,10 +23,8 @@ impl Counts {
     /// Returns the largest of the shares of the requests, the time and the bytes of `total`.
     pub fn share_of(&self, total: &Self) -> f64 {
         let share = |part: f64, whole: f64| part / whole.max(1.0);
-        let (time, bytes) = (
-            share(self.nanos, total.nanos),
-            share(self.bytes(), total.bytes()),
-        );
+        let time = share(self.nanos, total.nanos);
+        let bytes = share(self.bytes(), total.bytes());
         time.max(bytes).max(share(self.requests, total.requests))
     }
 
@@ -104,7 +102,8 @@ impl<const N: usize> Sketch<N> {
         let least = shares.enumerate().min_by(|a, b| a.1.total_cmp(&b.1));
         let at = least.map_or(0, |(at, _)| at);
         slot.rank = self.slots[at].rank;
-        (self.hashes[at], self.slots[at]) = (hash, slot);
+        self.hashes[at] = hash;
+        self.slots[at] = slot;
         at
     }
 

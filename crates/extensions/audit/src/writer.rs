@@ -27,7 +27,8 @@ impl Writer {
     /// Starts to write the records of `log`.
     pub fn start(log: &AuditLog, mut output: Output) -> io::Result<Self> {
         output.recreate_if_missing()?;
-        let ((stop, stopped), (done, flushed)) = (channel(), channel());
+        let (stop, stopped) = channel();
+        let (done, flushed) = channel();
         let queue = Arc::clone(&log.queue);
         let flusher = Flusher {
             queue: Arc::clone(&queue),

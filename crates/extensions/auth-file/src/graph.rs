@@ -59,7 +59,8 @@ impl<'a> Graph<'a> {
         current: &'a Accounts,
         yielding: &BTreeSet<String>,
     ) -> Self {
-        let (mut graph, always) = (Self::default(), Life::default());
+        let mut graph = Self::default();
+        let always = Life::default();
         graph.roles.insert(ROOT, vec![(EVERYTHING, always)]);
         for (name, permissions) in &current.roles {
             let role = graph.roles.entry(name).or_default();
@@ -144,8 +145,10 @@ impl<'a> Graph<'a> {
 
     /// Adds the dependencies that keep a user safe. Returns the access that both states give it.
     fn constrain(&self, user: &User<'a>, steps: &mut [Step<'a>]) -> Access<'a> {
-        let (old, new) = (self.access(user, |_| false), self.access(user, |_| true));
-        let (both, either) = (old.intersection(&new), old.union(&new));
+        let old = self.access(user, |_| false);
+        let new = self.access(user, |_| true);
+        let both = old.intersection(&new);
+        let either = old.union(&new);
         let always_safe = if user.rotation.is_some() {
             &both
         } else {
@@ -245,7 +248,8 @@ fn begin<T: PartialEq>(grants: &mut Vec<(T, Life)>, what: T, at: usize, steps: &
         Some((_, ended)) => require(steps, ended.until, Some(at)),
         None => {}
     }
-    let (from, until) = (Some(at), None);
+    let from = Some(at);
+    let until = None;
     grants.push((what, Life { from, until }));
     steps[at].adds = true;
 }

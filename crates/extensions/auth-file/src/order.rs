@@ -87,7 +87,8 @@ struct Schedule<'a> {
 
 impl<'a> Schedule<'a> {
     fn new(graph: &'a Graph<'a>) -> Self {
-        let (order, done) = (Vec::new(), vec![false; graph.steps.len()]);
+        let order = Vec::new();
+        let done = vec![false; graph.steps.len()];
         let mut schedule = Self { graph, order, done };
         schedule.make_additions();
         schedule
@@ -128,7 +129,9 @@ impl<'a> Schedule<'a> {
 
     /// Searches depth first, and returns whether it has made all early removals without a gap.
     fn search(&mut self) -> bool {
-        let (mut dead_ends, mut path, mut first) = (BTreeSet::new(), Vec::new(), 0);
+        let mut dead_ends = BTreeSet::new();
+        let mut path = Vec::new();
+        let mut first = 0;
         let is_open = |(step, done): (&Step<'_>, &bool)| step.is_early_removal() && !done;
         while self.graph.steps.iter().zip(&self.done).any(is_open) {
             if !dead_ends.contains(&self.done)

@@ -188,7 +188,8 @@ impl AuthFile {
 
     fn add_role(&mut self, role: RoleEntry, text: &Text) -> Result<(), Error> {
         self.check_name(&role.name, &self.accounts.roles)?;
-        let (mut permissions, mut ranges) = (Vec::new(), BTreeSet::new());
+        let mut permissions = Vec::new();
+        let mut ranges = BTreeSet::new();
         for entry in &role.permissions {
             if entry.value.range_end.is_blank() && entry.value.key.is_some() {
                 self.warn_at(entry, "range-end has no value, so only one key is granted");
@@ -235,7 +236,8 @@ impl AuthFile {
             }
             roles.insert(role.value);
         }
-        let (name, line) = (user.name.value, user.name.referenced.line());
+        let name = user.name.value;
+        let line = user.name.referenced.line();
         self.user_lines.insert(name.clone(), line);
         self.accounts.users.insert(name, User { login, roles });
         Ok(())
@@ -344,7 +346,8 @@ impl PermissionEntry {
             (None, None, None, Some(from)) => Ok((self.decode(&from.value)?, ZERO_KEY)),
             (Some(key), None, None, None) => Ok((self.decode(key)?, Bytes::new())),
             (Some(key), Some(end), None, None) => {
-                let (key, end) = (self.decode(key)?, self.decode(end)?);
+                let key = self.decode(key)?;
+                let end = self.decode(end)?;
                 if auth::is_empty_range(&key, &end) {
                     return Err("range-end must be greater than key");
                 }

@@ -29,7 +29,8 @@ impl AuthFile {
     /// Returns the changes that turn `current` into this file. They never lock root out. If the
     /// cluster serves clients, pass them through [`order`](crate::order()).
     pub fn plan(&self, current: &Accounts) -> Result<Vec<Change>, Error> {
-        let (wanted, mut plan) = (&self.accounts, Plan::default());
+        let wanted = &self.accounts;
+        let mut plan = Plan::default();
         for (name, permissions) in &wanted.roles {
             let old = current.roles.get(name).map(Vec::as_slice);
             if old.is_none() {
@@ -68,7 +69,8 @@ impl AuthFile {
 
 /// Returns the changes that take roles from a user, and grant them again.
 pub(crate) fn leave_and_rejoin(name: &str, roles: &BTreeSet<String>) -> Vec<Change> {
-    let (mut plan, none) = (Plan::default(), BTreeSet::new());
+    let mut plan = Plan::default();
+    let none = BTreeSet::new();
     plan.set_roles(name, &none, roles);
     plan.set_roles(name, roles, &none);
     plan.0
@@ -85,7 +87,8 @@ fn unknown_password() -> Result<String, &'static str> {
 
 impl Plan {
     fn push(&mut self, op: AuthOp, description: String) -> &mut Change {
-        let (at, is_pruning) = (self.0.len(), false);
+        let at = self.0.len();
+        let is_pruning = false;
         self.0.push(Change {
             op,
             description,
@@ -95,7 +98,8 @@ impl Plan {
     }
 
     fn set_permissions(&mut self, role: &str, wanted: &[Permission], stored: &[Permission]) {
-        let (mut old, mut grants) = (access_by_range(stored), Vec::new());
+        let mut old = access_by_range(stored);
+        let mut grants = Vec::new();
         for ((key, end), access) in access_by_range(wanted) {
             match old.remove(&(key, end)) {
                 Some(had) if had == access => {}
@@ -125,7 +129,8 @@ impl Plan {
             key: key.clone(),
             range_end: end.clone(),
         });
-        let (name, what) = (role.to_owned(), permission(access, key, end));
+        let name = role.to_owned();
+        let what = permission(access, key, end);
         let op = AuthOp::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name, perm });
         self.push(op, format!("grant {what} to role {}", quote(role)));
     }

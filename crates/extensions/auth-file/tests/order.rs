@@ -105,7 +105,8 @@ impl Store {
                 }
             }
             AuthOp::RoleGrantPermission(it) => {
-                let (role, new) = (roles.get_mut(&it.name)?, it.perm?);
+                let role = roles.get_mut(&it.name)?;
+                let new = it.perm?;
                 // With a shared start key, etcd may keep the old entry.
                 if role.iter().filter(|old| old.key == new.key).count() == 1 {
                     role.retain(|old| old.key != new.key || old.range_end != new.range_end);
@@ -154,8 +155,10 @@ fn offset(name: &str, password: &str) -> usize {
 /// which can keep the root role until the end.
 fn has_perfect_order(old: &Store, new: &Store, ops: &[AuthOp]) -> bool {
     let others = !(u128::from(u32::MAX) << offset(CALLER, "usual"));
-    let (both, either) = (old.access() & new.access(), old.access() | new.access());
-    let (mut open, mut seen) = (vec![(old.clone(), 0_u32)], BTreeSet::new());
+    let both = old.access() & new.access();
+    let either = old.access() | new.access();
+    let mut open = vec![(old.clone(), 0_u32)];
+    let mut seen = BTreeSet::new();
     while let Some((store, done)) = open.pop() {
         if done.count_ones() as usize == ops.len() && store.export() == new.export() {
             return true;
@@ -179,7 +182,8 @@ fn check(file: &mut AuthFile, seed: u64) -> bool {
     old.users
         .insert(CALLER.into(), ("usual".into(), [ROOT.into()].into()));
     let percent = rng.pick(&[30, 60, 100]);
-    let (wanted, prunes) = (old.edited(&mut rng, percent), rng.chance(80));
+    let wanted = old.edited(&mut rng, percent);
+    let prunes = rng.chance(80);
     file.accounts = wanted.accounts(&wanted);
     let current = old.accounts(&wanted);
     let mut changes = file.plan(&current).unwrap();
@@ -195,8 +199,10 @@ fn check(file: &mut AuthFile, seed: u64) -> bool {
     let steps: Vec<_> = changes.iter().map(|it| &it.description).collect();
     let case = || format!("seed {seed}\n{}{steps:#?}", old.export());
 
-    let (both, either) = (old.access() & new.access(), old.access() | new.access());
-    let (mut store, mut had_gap) = (old.clone(), false);
+    let both = old.access() & new.access();
+    let either = old.access() | new.access();
+    let mut store = old.clone();
+    let mut had_gap = false;
     for (at, change) in changes.iter().enumerate() {
         let is_admin = store
             .users

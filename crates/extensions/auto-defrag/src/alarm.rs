@@ -47,7 +47,8 @@ impl AutoDefrag {
             let id = Hex(member.id);
             let report = report.map_err(|error| format!("member {id} {error}"))?;
             if !is_safely_below(report.size, report.quota) {
-                let (size, quota) = (human_bytes(report.size), human_bytes(report.quota as u64));
+                let size = human_bytes(report.size);
+                let quota = human_bytes(report.quota as u64);
                 return Err(format!(
                     "member {id} is not below 90% of its quota: {size} of {quota}"
                 ));

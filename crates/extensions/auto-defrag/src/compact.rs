@@ -90,11 +90,13 @@ impl NoSpaceCompaction {
     }
 
     async fn run(self: Arc<Self>) {
-        let (member, store) = (&self.space.member, &self.space.storage.store);
+        let member = &self.space.member;
+        let store = &self.space.storage.store;
         let interval = (self.retention / SAMPLES_PER_RETENTION)
             .max(MIN_CHECK_INTERVAL)
             .min(self.space.policy.interval);
-        let (mut samples, mut logged) = (Samples::default(), None);
+        let mut samples = Samples::default();
+        let mut logged = None;
         while !member.is_stopping() {
             // The revision is read before the clock, so that it never seems older than it is.
             let old = samples.advance(store.current_revision(), member.now(), self.retention);
@@ -126,8 +128,10 @@ impl NoSpaceCompaction {
     }
 
     async fn compact_if_enough(&self, old: Option<i64>) -> Result<(), String> {
-        let (member, store) = (&self.space.member, &self.space.storage.store);
-        let (term, compacted) = (member.raft_status().term, store.compact_revision());
+        let member = &self.space.member;
+        let store = &self.space.storage.store;
+        let term = member.raft_status().term;
+        let compacted = store.compact_revision();
         // The sizes mean nothing until the last compaction has finished.
         if store.finished_compaction() < compacted {
             return Ok(());
@@ -197,7 +201,8 @@ impl NoSpaceCompaction {
         for report in full {
             let left = (report.in_use as f64 * after / before) as u64;
             if after >= before || !is_safely_below(left, report.quota) {
-                let (left, quota) = (human_bytes(left), human_bytes(report.quota as u64));
+                let left = human_bytes(left);
+                let quota = human_bytes(report.quota as u64);
                 let id = Hex(report.id);
                 return Err(format!(
                     "member {id} would still use about {left} of {quota}: {ADVICE}"

@@ -34,12 +34,14 @@ struct Attempts {
 pub(super) async fn run(defrag: Arc<AutoDefrag>) {
     let member = &defrag.member;
     let interval = defrag.policy.interval;
-    let (mut attempts, mut delay) = (Attempts::default(), interval);
+    let mut attempts = Attempts::default();
+    let mut delay = interval;
     while !member.is_stopping() {
         member.runtime.sleep(delay).await;
         delay = interval;
         if !member.is_published() || !defrag.is_due() {
-            (attempts.due_since, attempts.logged) = (None, None);
+            attempts.due_since = None;
+            attempts.logged = None;
             continue;
         }
         let now = member.runtime.now();
@@ -125,7 +127,8 @@ impl AutoDefrag {
     }
 
     fn log_start(&self) {
-        let (size, peak) = (self.storage.file.size(), self.needed_bytes());
+        let size = self.storage.file.size();
+        let peak = self.needed_bytes();
         tracing::info!(
             "current-db-size-bytes" = size,
             "current-db-size" = human_bytes(size),
@@ -158,7 +161,8 @@ impl AutoDefrag {
     /// Rewrites the file on its own thread, and aborts if the cluster stays unhealthy.
     async fn rewrite_while_healthy(self: &Arc<Self>) -> Result<(), String> {
         let abort = Arc::new(OnceLock::new());
-        let (defrag, reason) = (Arc::clone(self), Arc::clone(&abort));
+        let defrag = Arc::clone(self);
+        let reason = Arc::clone(&abort);
         let copy = self
             .member
             .runtime

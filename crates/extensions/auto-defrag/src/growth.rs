@@ -53,7 +53,8 @@ pub(super) async fn run(defrag: Arc<AutoDefrag>) {
         if samples.len() > AVERAGED_INTERVALS {
             samples.pop_front();
         }
-        let (is_published, sample) = (member.is_published(), defrag.sample_space());
+        let is_published = member.is_published();
+        let sample = defrag.sample_space();
         // Replaying the log or installing a snapshot is not growth.
         if std::mem::take(&mut defrag.state().is_replaced) || !is_published {
             samples.clear();
@@ -82,7 +83,8 @@ impl AutoDefrag {
         // During NOSPACE, no commit may come that would do this.
         self.storage.file.reclaim();
         let at = self.member.runtime.now();
-        let (interval, in_use) = (self.policy.interval, self.storage.file.size_in_use());
+        let interval = self.policy.interval;
+        let in_use = self.storage.file.size_in_use();
         self.state().peaks.tick(at, interval, in_use);
         Sample {
             at,
@@ -94,7 +96,8 @@ impl AutoDefrag {
     async fn forecast(&self, samples: &VecDeque<Sample>) -> Option<GrowthWarning> {
         // A negative quota is unlimited.
         let quota = self.storage.quota.limit()?;
-        let (first, last) = (*samples.front()?, *samples.back()?);
+        let first = *samples.front()?;
+        let last = *samples.back()?;
         let recent = samples[samples.len().saturating_sub(RECENT_INTERVALS + 1)];
         if last.needed <= recent.needed || self.member.has_no_space() {
             return None;
@@ -132,12 +135,11 @@ impl AutoDefrag {
 /// Estimates which prefix has grown the most after revision `since`, from a sample of the history.
 /// If `lasting_growth` is given and new keys explain half of it, overwrites are ignored.
 fn growing_prefix(store: &mvcc::Store, since: i64, lasting_growth: Option<u64>) -> Bytes {
-    let (first, last) = (
-        since.max(store.compact_revision()) + 1,
-        store.current_revision(),
-    );
+    let first = since.max(store.compact_revision()) + 1;
+    let last = store.current_revision();
     let stride = (last - first) / HISTORY_READS + 1;
-    let (mut written, mut created) = (Vec::new(), Vec::new());
+    let mut written = Vec::new();
+    let mut created = Vec::new();
     for from in (first..=last).step_by(stride.max(1) as usize) {
         let (revisions, bytes) = HISTORY_READ_LIMITS;
         // A compaction may overtake the reads, which only makes the sample smaller.

@@ -177,7 +177,8 @@ impl AutoDefrag {
         if !self.policy.is_enabled || self.member.is_corrupt() {
             return false;
         }
-        let (size, needed) = (self.storage.file.size(), self.needed_bytes());
+        let size = self.storage.file.size();
+        let needed = self.needed_bytes();
         // Where live and old records alternate, a compaction thins the pages out but frees none.
         let may_be_sparse = self.policy.nospace_retention.is_some() && self.do_records_fit();
         let state = self.state();
@@ -230,7 +231,8 @@ impl Extension for AutoDefrag {
 
     fn compacted(&self) {
         let mut state = self.state();
-        let (peaks, file) = (&mut state.peaks, &self.storage.file);
+        let peaks = &mut state.peaks;
+        let file = &self.storage.file;
         peaks.observe(file.take_peak_in_use());
         peaks.on_compaction(file.size_in_use());
     }
@@ -243,7 +245,8 @@ impl Extension for AutoDefrag {
 
     fn database_replaced(&self) {
         let mut state = self.state();
-        (state.is_replaced, state.last_rewrite) = (true, None);
+        state.is_replaced = true;
+        state.last_rewrite = None;
     }
 }
 

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn rare_but_regular_compactions_keep_their_peaks() {
-        let (mut peaks, start) = (Peaks::new(0), Instant::now());
+        let mut peaks = Peaks::new(0);
+        let start = Instant::now();
         for second in 0..3000 {
             // A burst just before each compaction, and silence otherwise.
             if second % 300 == 0 {
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn peaks_and_the_initial_size_expire_without_compactions() {
-        let (mut peaks, start) = (Peaks::new(1000), Instant::now());
+        let mut peaks = Peaks::new(1000);
+        let start = Instant::now();
         for second in 0..=QUIET_INTERVALS {
             assert_eq!(peaks.highest(), 1000);
             peaks.tick(start + second * SECOND, SECOND, 10);

@@ -91,7 +91,8 @@ impl AutoDefrag {
     }
 
     async fn survey_peer(&self, peer: &membership::Member) -> Result<Option<SpaceReport>, String> {
-        let (urls, timeout) = (&peer.peer_urls, self.member.intervals.peer_request);
+        let urls = &peer.peer_urls;
+        let timeout = self.member.intervals.peer_request;
         if !peer.is_learner {
             let read = self.peers.confirm_caught_up(urls, timeout).await;
             read.map_err(|error| format!("did not confirm that it is caught up: {error}"))?;
@@ -110,7 +111,8 @@ impl AutoDefrag {
     pub(super) async fn check_turn(&self, waited: Duration) -> Result<(), Obstacle> {
         let compacted = self.storage.store.finished_compaction();
         let reports = self.survey_health().await?;
-        let (policy, is_leader) = (&self.policy, self.member.is_leader());
+        let policy = &self.policy;
+        let is_leader = self.member.is_leader();
         let goes_first = |peer: &&SpaceReport| {
             peer.has_turn || is_leader && precedes_leader(peer, policy, compacted, waited)
         };

@@ -37,7 +37,8 @@ pub(crate) struct Plan {
 pub(crate) fn plan(membership: &Membership, joiner: &JoinRequest) -> Result<Plan, String> {
     let mut old = None;
     for member in membership.members() {
-        let (id, has_name) = (Hex(member.id), member.name == joiner.name);
+        let id = Hex(member.id);
+        let has_name = member.name == joiner.name;
         match (shares_url(member, &joiner.peer_urls), has_name) {
             (false, false) => {}
             (true, true) if old.is_none() => old = Some(member.clone()),
@@ -149,7 +150,8 @@ impl Admission {
             id: joiner.id,
             ..Member::new(&joiner.name, &joiner.peer_urls, "", None)
         };
-        let (runtime, pause) = (&self.view.runtime, self.view.intervals.promotion);
+        let runtime = &self.view.runtime;
+        let pause = self.view.intervals.promotion;
         let deadline = runtime.now() + self.view.intervals.stable_connection + pause;
         while let Err(error) = self.reconfigure.add_learner(learner.clone()).await {
             if !is_replacement || error != api::Error::Unhealthy || runtime.now() >= deadline {

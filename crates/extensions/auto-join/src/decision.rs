@@ -276,7 +276,8 @@ impl Round<'_> {
     /// Returns the place under an ID that the member has not chosen: one that an operator has added,
     /// or its old one as one of two voters, which the other voter cannot remove alone.
     fn inherited_place(&self) -> Option<Placement> {
-        let (own, view) = (self.own(), self.newest(|view| !view.members.is_empty())?);
+        let own = self.own();
+        let view = self.newest(|view| !view.members.is_empty())?;
         let mut members = view.members.iter();
         let record = members.find(|member| shares_url(member, &own.peer_urls))?;
         if record.name.is_empty() && !self.is_used(record.id) {
@@ -319,7 +320,8 @@ impl Round<'_> {
         may_have_run: bool,
         other_voter: Option<u64>,
     ) -> Placement {
-        let (name, mut members) = (&self.own().name, view.members.clone());
+        let name = &self.own().name;
+        let mut members = view.members.clone();
         for member in &mut members {
             if member.id == id {
                 member.name.clone_from(name);

@@ -59,7 +59,8 @@ impl AutoJoin {
 
     fn status(&self) -> View {
         let view = &self.admission.view;
-        let (leader, applied) = (view.leader(), view.applied());
+        let leader = view.leader();
+        let applied = view.applied();
         let is_catching_up = view.condition() == Condition::CatchingUp;
         let membership = view.membership();
         let is_voter = membership.local().is_some_and(|own| !own.is_learner);
@@ -96,7 +97,8 @@ impl AutoJoin {
 
     /// Asks for this member's promotion until it is a voter.
     async fn become_voter(self: Arc<Self>) {
-        let (view, mut failures) = (&self.admission.view, 0);
+        let view = &self.admission.view;
+        let mut failures = 0;
         while self.status().is_joining && !view.is_stopping() {
             if view.is_published()
                 && let Err(reason) = self.request_promotion().await

@@ -31,7 +31,8 @@ impl Startup {
         if is_repeated {
             self.env.runtime.sleep(self.pause()).await;
         }
-        let (now, election) = (self.env.runtime.now(), self.config.election_timeout);
+        let now = self.env.runtime.now();
+        let election = self.config.election_timeout;
         let is_overdue = now >= *self.first_asked.get_or_insert(now) + GRACE_ELECTIONS * election;
         // An ordinary restart must not wait long for a peer that hangs, and a leader that lists the
         // member settles its question.

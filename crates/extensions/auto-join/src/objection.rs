@@ -50,7 +50,9 @@ impl Objections {
 
     /// Returns the objection after a cluster was seen, which may since have written a backup.
     pub fn saw_cluster(&mut self) -> Objection {
-        (self.listing, self.pending, self.next_listing) = (None, None, None);
+        self.listing = None;
+        self.pending = None;
+        self.next_listing = None;
         Objection::pending("it has seen a cluster")
     }
 
@@ -79,7 +81,8 @@ impl Objections {
         let store = Arc::clone(self.store.as_ref()?);
         let now = runtime.now();
         if let Some(listing) = self.pending.as_ref().and_then(|slot| slot.lock().take()) {
-            (self.listing, self.pending) = (Some(listing), None);
+            self.listing = Some(listing);
+            self.pending = None;
             self.next_listing = Some(now + LISTING_INTERVAL * config.election_timeout);
         }
         if self.pending.is_none() && self.next_listing.is_none_or(|due| now >= due) {

@@ -32,7 +32,8 @@ impl Startup {
         let mut objections = Objections::new(&self.config, store, self.rng.bits());
         let mut objection = Some(Objection::pending("it has not asked its peers yet"));
         // Once this process has asked to join, a removal is meant for it, not for an earlier one.
-        let (mut previous, mut has_applied) = (None, false);
+        let mut previous = None;
+        let mut has_applied = false;
         loop {
             if self.await_restore().await {
                 return self.survey();
@@ -46,7 +47,8 @@ impl Startup {
             objection = if round.shows_cluster() {
                 Some(objections.saw_cluster())
             } else {
-                let (fs, runtime) = (self.env.fs.as_ref(), self.env.runtime.as_ref());
+                let fs = self.env.fs.as_ref();
+                let runtime = self.env.runtime.as_ref();
                 objections.current(&self.config, fs, &self.dirs, runtime)
             };
             self.announce(objection.clone());
@@ -166,10 +168,8 @@ impl Startup {
         position: usize,
         cluster_id: u64,
     ) -> String {
-        let (own, peer) = (
-            &round.responses[round.position].listed,
-            &round.responses[position].listed,
-        );
+        let own = &round.responses[round.position].listed;
+        let peer = &round.responses[position].listed;
         let request = JoinRequest {
             cluster_id,
             id: round.id.unwrap_or_default(),
@@ -231,7 +231,8 @@ impl Startup {
         self.write_record(record)?;
         let written = (self.dirs).write_forks(self.env.fs.as_ref(), round.forks_of(id));
         written.map_err(|error| failed("record the forks of the cluster", &error))?;
-        let (id, cluster_id) = (Hex(id), Hex(cluster_id));
+        let id = Hex(id);
+        let cluster_id = Hex(cluster_id);
         if matches!(placement, Placement::Initial(_)) {
             tracing::info!("local-member-id" = %id, "cluster-id" = %cluster_id, "forming a new cluster");
         } else {

@@ -170,7 +170,8 @@ impl Startup {
         let record = JoinRecord::read(self.env.fs.as_ref(), &self.dirs);
         record.map_err(|error| failed("read the auto-join marker", &error))?;
         self.grounds.survey = self.dirs.survey(&self.env.fs);
-        (self.grounds.evidence, self.first_asked) = (Evidence::default(), None);
+        self.grounds.evidence = Evidence::default();
+        self.first_asked = None;
         Ok(())
     }
 
@@ -214,7 +215,8 @@ impl Startup {
 
     fn set_aside(&mut self, id: u64) -> Result<(), StartError> {
         self.announce_start();
-        let (fs, dirs) = (self.env.fs.as_ref(), &self.dirs);
+        let fs = self.env.fs.as_ref();
+        let dirs = &self.dirs;
         let marked = dirs.mark_removed(fs, &self.config.name, id);
         let moved = (marked.and_then(|()| dirs.set_aside(fs, id)))
             .map_err(|error| failed("set aside the data of a removed member", &error))?;

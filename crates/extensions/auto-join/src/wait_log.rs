@@ -28,15 +28,18 @@ impl WaitLog {
         let current = (obstacle.reason.clone(), missing.join(","));
         let is_repeated = current == self.last;
         if !is_repeated {
-            (self.last, self.is_logged) = (current.clone(), false);
+            self.last = current.clone();
+            self.is_logged = false;
         }
         // Obstacles that alternate must not keep the log silent.
         let is_overdue = now >= *self.quiet_since.get_or_insert(now) + REMINDER_INTERVAL;
         if !is_overdue && (!is_repeated || self.is_logged) {
             return;
         }
-        (self.is_logged, self.quiet_since) = (true, Some(now));
-        let ((reason, missing), errors) = (current, errors.join("; "));
+        self.is_logged = true;
+        self.quiet_since = Some(now);
+        let (reason, missing) = current;
+        let errors = errors.join("; ");
         match &obstacle.restore {
             None => tracing::warn!(
                 reason,

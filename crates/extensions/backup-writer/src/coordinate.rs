@@ -60,7 +60,8 @@ impl Poll {
 /// Exchanges reports until the member stops.
 pub(super) async fn run(backups: Arc<Backups>) {
     let member = &backups.member;
-    let (usual, mut pause) = (backups.settings.poll_interval, Duration::ZERO);
+    let usual = backups.settings.poll_interval;
+    let mut pause = Duration::ZERO;
     let eager = usual.min(member.limits.election_timeout / EAGER_POLLS_PER_ELECTION);
     while !member.is_stopping() {
         let is_current = backups.confirm_current().await;
@@ -151,7 +152,8 @@ fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
     let trusted = reports().filter(|report| is_current || report.members.is_some());
     let newest = trusted.filter_map(|report| report.lineage).max();
     if newest > shared.lineage {
-        (shared.lineage, shared.unannounced_since) = (newest, None);
+        shared.lineage = newest;
+        shared.unannounced_since = None;
     }
     let (Some(lineage), url) = (shared.lineage, url_id(&shared.status.url)) else {
         return;
@@ -170,7 +172,8 @@ fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
             // A writer without recipients may be about to yield. It forgets the encryption only
             // once it has written without.
             let is_encrypted = report.status.is_encrypted || report.was_encrypted;
-            (shared.was_encrypted, shared.has_forgotten) = (is_encrypted, report.has_forgotten);
+            shared.was_encrypted = is_encrypted;
+            shared.has_forgotten = report.has_forgotten;
             shared.yielded.take_if(|_| !is_encrypted);
             if let Some(clock) = report.clock {
                 backups.journal.clocks().align_with_peer(clock, took);

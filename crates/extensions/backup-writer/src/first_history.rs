@@ -29,13 +29,15 @@ pub(super) struct PeerWait {
 impl PeerWait {
     /// Starts the history if this member is elected to, and has no more reason to wait.
     pub async fn check(&mut self, backups: &Backups) {
-        let (member, settings) = (&backups.member, &backups.settings);
+        let member = &backups.member;
+        let settings = &backups.settings;
         let silent = backups.shared().awaited.clone();
         if silent.is_empty() || member.now() < self.next_check {
             return;
         }
         let rivals = list_rivals(backups, silent.clone()).await;
-        let (now, revision) = (member.now(), backups.storage.store.current_revision());
+        let now = member.now();
+        let revision = backups.storage.store.current_revision();
         self.next_check = now + settings.poll_interval;
         // No member starts a history without a response from the leader.
         let is_first = member.is_leader() && rivals.as_ref().is_ok_and(Vec::is_empty);
@@ -73,7 +75,8 @@ impl PeerWait {
         if let Some((saved, seen_at)) = self.saved {
             // While another member keeps the backups current, waiting loses nothing.
             if saved >= *unsaved && now < seen_at + limit * IDLE_WAIT_FACTOR {
-                (*since, *unsaved) = (now, revision);
+                *since = now;
+                *unsaved = revision;
             }
             limit = limit.saturating_add(settings.interval);
         }
@@ -82,7 +85,8 @@ impl PeerWait {
 }
 
 async fn list_rivals(backups: &Backups, silent: Vec<u64>) -> Result<Vec<Option<Point>>, Error> {
-    let (store, cluster) = (Arc::clone(&backups.store), backups.member.cluster_id);
+    let store = Arc::clone(&backups.store);
+    let cluster = backups.member.cluster_id;
     let ancestor = backups.shared().ancestor.map(|lineage| lineage.history);
     let list = move || find_rivals(store.as_ref(), cluster, &silent, ancestor);
     let listed = backups.member.runtime.blocking("backup", list).await;
@@ -95,7 +99,8 @@ mod tests {
 
     /// Returns the second at which the wait ends, given the own and the saved revision at each.
     fn ends_at(revisions: impl Fn(i64) -> (i64, Option<i64>)) -> Option<u32> {
-        let (second, mut wait) = (Duration::from_secs(1), PeerWait::default());
+        let second = Duration::from_secs(1);
+        let mut wait = PeerWait::default();
         let settings = Settings::new(10 * second, Duration::ZERO, Duration::MAX);
         (0..1000).find(|at| {
             let (own, saved) = revisions(i64::from(*at));

@@ -66,7 +66,8 @@ impl Shared {
 
     /// Returns the most serious problem, or an empty string.
     pub(super) fn problem(&self, settings: &Settings, member: &MemberView) -> String {
-        let (now, has_yielded) = (member.now(), self.objection(settings).is_some());
+        let now = member.now();
+        let has_yielded = self.objection(settings).is_some();
         if !has_yielded && !self.status.error.is_empty() {
             return self.status.error.clone();
         }
@@ -75,7 +76,8 @@ impl Shared {
             return format!("the backup is overdue: none has completed for {age}");
         }
         if !has_yielded && let Some(peer) = member.differing_peers().first() {
-            let (own, peer) = (Hex(member.id), Hex(*peer));
+            let own = Hex(member.id);
+            let peer = Hex(*peer);
             return format!(
                 "members {own} and {peer} have diverged, so the backup may have wrong data; \
                  replace the wrong member, then run 'etcdctl backup now --full'"
@@ -103,14 +105,18 @@ pub(super) fn warn_of_settings(settings: &Settings) {
 /// Limits the pinned views and reports the health, also while the writer waits for its store.
 pub(super) async fn watch_over(backups: Arc<Backups>) {
     let member = &backups.member;
-    let (settings, metrics) = (&backups.settings, &member.metrics.backup);
-    let (mut was_overdue, mut last_objection) = (false, None);
+    let settings = &backups.settings;
+    let metrics = &member.metrics.backup;
+    let mut was_overdue = false;
+    let mut last_objection = None;
     while !member.is_stopping() {
         write::limit_pins(&backups);
-        let (now, activity) = (member.now(), backups.store.activity());
+        let now = member.now();
+        let activity = backups.store.activity();
         let (age, is_overdue, objection, is_failing) = {
             let mut shared = backups.shared();
-            let (is_overdue, is_working) = (shared.is_overdue(settings, now), shared.is_working);
+            let is_overdue = shared.is_overdue(settings, now);
+            let is_working = shared.is_working;
             if shared.watchdog.is_stalled(now, activity, is_working) && is_overdue {
                 shared.failing_until = now + settings.hold;
             }
@@ -132,7 +138,8 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
                 "not writing backups, because they would not be encrypted"
             );
         }
-        (was_overdue, last_objection) = (is_overdue, objection);
+        was_overdue = is_overdue;
+        last_objection = objection;
         metrics.age.set(age.as_secs_f64());
         metrics.overdue.set(is_overdue.into());
         metrics.failing.set(is_failing.into());

@@ -210,13 +210,17 @@ impl Backups {
         marker_file: MarkerFile,
     ) -> Self {
         let runtime = &member.runtime;
-        let (wake, is_urgent) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
-        let (wall, monotonic, epoch) = (Arc::clone(runtime), Arc::clone(runtime), runtime.now());
+        let wake = Arc::new(Notify::new());
+        let is_urgent = Arc::new(AtomicBool::new(false));
+        let wall = Arc::clone(runtime);
+        let monotonic = Arc::clone(runtime);
+        let epoch = runtime.now();
         let clocks = Clocks::new(
             Box::new(move || wall.unix_time()),
             Box::new(move || monotonic.since(epoch)),
         );
-        let (waker, flag) = (Arc::clone(&wake), Arc::clone(&is_urgent));
+        let waker = Arc::clone(&wake);
+        let flag = Arc::clone(&is_urgent);
         let journal = Arc::new(Journal::new(
             clocks,
             Arc::clone(storage.store.pins()),
@@ -297,7 +301,8 @@ impl Backups {
 
     fn report_without_members(&self) -> Report {
         let member = &self.member;
-        let (now, condition) = (member.now(), member.condition());
+        let now = member.now();
+        let condition = member.condition();
         let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
         // Such a member still writes if no other can, because the minority may be right.
         let is_in_doubt = condition == Condition::Degraded || self.differs_from_majority();

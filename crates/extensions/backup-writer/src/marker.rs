@@ -14,13 +14,15 @@ pub(super) fn load(backups: &Backups) {
         return;
     };
     let mut shared = backups.shared();
-    (shared.was_encrypted, shared.has_forgotten) = (marker.is_encrypted, marker.has_forgotten);
+    shared.was_encrypted = marker.is_encrypted;
+    shared.has_forgotten = marker.has_forgotten;
     let url = url_id(&shared.status.url);
     if let Some((_, history)) = marker.stored.filter(|(at, _)| *at == url) {
         backups.note_stored(&mut shared, history);
     }
     if is_own {
-        (shared.lineage, shared.recorded) = (Some(marker.lineage), Some(marker.lineage));
+        shared.lineage = Some(marker.lineage);
+        shared.recorded = Some(marker.lineage);
     } else {
         shared.ancestor = Some(marker.lineage);
     }
@@ -54,7 +56,10 @@ pub(super) async fn store(backups: &Backups) {
     let write = move || file.write(marker);
     let lineage = Some(marker.lineage);
     match backups.member.runtime.blocking("marker", write).await {
-        Ok(Ok(())) => (*written, backups.shared().recorded) = (Some(marker), lineage),
+        Ok(Ok(())) => {
+            *written = Some(marker);
+            backups.shared().recorded = lineage;
+        }
         Ok(Err(error)) => {
             if std::mem::replace(&mut backups.shared().unrecordable, lineage) != lineage {
                 tracing::warn!(%error, "failed to record the backup history");

@@ -34,7 +34,8 @@ pub(super) async fn ask(
     peer: &Peer,
     body: &'static str,
 ) -> Result<Option<Report>, ()> {
-    let (request, timeout) = (ROUTE.request(body), member.intervals.peer_request);
+    let request = ROUTE.request(body);
+    let timeout = member.intervals.peer_request;
     let response = peers.request(&peer.urls, request, timeout, |_, response| {
         routes::found(response)
     });
@@ -128,7 +129,8 @@ impl BackupWriter {
                 asked = None;
                 continue;
             };
-            let (before, now) = (&first.status, &report.status);
+            let before = &first.status;
+            let now = &report.status;
             if now.completed >= before.requested
                 && (!full || now.progress.fulls > before.progress.fulls)
             {
@@ -184,7 +186,8 @@ impl BackupWriter {
     }
 
     fn status_response(&self, report: &Report) -> BackupStatusResponse {
-        let (status, progress) = (&report.status, report.status.progress);
+        let status = &report.status;
+        let progress = report.status.progress;
         let mut errors = vec![status.error.clone()];
         if let Some(backups) = &self.backups {
             let shared = backups.shared();

@@ -77,7 +77,8 @@ impl WriterState {
 /// Writes backups whenever this member is the writer, until it stops.
 pub(super) async fn run(backups: Arc<Backups>) {
     let member = &backups.member;
-    let (cancelled, clock) = (Arc::clone(&backups.cancelled), member.clone());
+    let cancelled = Arc::clone(&backups.cancelled);
+    let clock = member.clone();
     let parts = WriterParts {
         settings: backups.settings.clone(),
         store: Arc::clone(&backups.store),
@@ -168,7 +169,8 @@ impl Driver {
             };
             // It fails only if the member is stopping.
             let _ = self.call(resign).await;
-            (self.next_round, self.consecutive_failures) = (Duration::ZERO, 0);
+            self.next_round = Duration::ZERO;
+            self.consecutive_failures = 0;
             self.round_request = self.backups.shared().status.completed;
             self.saved_request = self.round_request;
         }
@@ -203,7 +205,8 @@ impl Driver {
             } else {
                 poll_interval.min(interval)
             };
-        (self.round_started, self.round_request) = (is_current.then_some(now), request);
+        self.round_started = is_current.then_some(now);
+        self.round_request = request;
         let (was_encrypted, has_forgotten) = {
             let shared = self.backups.shared();
             (shared.was_encrypted, shared.has_forgotten)
@@ -250,7 +253,8 @@ impl Driver {
         &mut self,
         call: impl FnOnce(&mut Writer) -> Result<Outcome, Error> + Send + 'static,
     ) -> Result<Outcome, Error> {
-        let (writer, runtime) = (Arc::clone(&self.writer), Arc::clone(&self.member.runtime));
+        let writer = Arc::clone(&self.writer);
+        let runtime = Arc::clone(&self.member.runtime);
         let work = move || {
             runtime.lower_priority();
             let mut writer = writer.lock();
@@ -313,11 +317,13 @@ impl Driver {
 
     async fn saved(&mut self, lineage: Lineage) {
         let is_news = {
-            let (mut shared, encrypts) = (self.backups.shared(), self.backups.settings.encrypts());
+            let mut shared = self.backups.shared();
+            let encrypts = self.backups.settings.encrypts();
             let is_news =
                 shared.stored != Some(lineage.history) || shared.was_encrypted != encrypts;
             self.backups.note_stored(&mut shared, lineage.history);
-            (shared.was_encrypted, shared.has_forgotten) = (encrypts, false);
+            shared.was_encrypted = encrypts;
+            shared.has_forgotten = false;
             is_news
         };
         // A restart or a takeover right after a completed request must already know both.
@@ -328,7 +334,8 @@ impl Driver {
         if std::mem::take(&mut self.consecutive_failures) > 0 && self.state.copy_error.is_none() {
             tracing::info!("backups work again");
         }
-        (self.next_warning, self.has_just_saved) = (Duration::ZERO, true);
+        self.next_warning = Duration::ZERO;
+        self.has_just_saved = true;
         let mut shared = self.backups.shared();
         shared.saved_at = shared.saved_at.max(self.round_started);
         if self.round_started.is_some() {

@@ -87,7 +87,8 @@ impl History {
     /// Lists the last groups of a history, usually one or two.
     pub(crate) fn list_end(store: &dyn Store, id: Id) -> Result<Self, Error> {
         let (mut groups, mut manifests) = groups(store, &format::manifest_dir(id))?;
-        let (mut pieces, mut count) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut count = 0;
         while let Some(group) = groups.pop_last().filter(|_| count < MIN_END_MANIFESTS) {
             let (listed, data) = group_objects(store, id, group)?;
             count += (listed
@@ -114,7 +115,8 @@ impl History {
                 *sum = sum.saturating_add(piece.bytes);
             }
         }
-        let (mut entries, mut strays) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut strays = Vec::new();
         for object in manifests {
             match Name::parse(id, &object.name) {
                 Some(name) => entries.push(Entry {
@@ -252,7 +254,8 @@ pub(crate) fn history_ids(store: &dyn Store) -> Result<Vec<Id>, Error> {
 /// Returns the groups in `dir`, and the files next to them. Those are not part of the format, and
 /// get no size.
 pub(crate) fn groups(store: &dyn Store, dir: &str) -> Result<(BTreeSet<u64>, Vec<Object>), Error> {
-    let (mut groups, mut files) = (BTreeSet::new(), Vec::new());
+    let mut groups = BTreeSet::new();
+    let mut files = Vec::new();
     for Child { name, is_dir } in store.children(dir)? {
         if is_dir {
             groups.extend(format::parse_group(&name));

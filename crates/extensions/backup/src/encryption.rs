@@ -43,7 +43,8 @@ impl Recipients {
                 all.add(value, "--backup-encryption-recipient")?;
                 continue;
             }
-            let (text, before) = (read_key_file(Path::new(value))?, all.keys.len());
+            let text = read_key_file(Path::new(value))?;
+            let before = all.keys.len();
             for line in key_lines(&text) {
                 all.add(line, value)?;
             }
@@ -97,7 +98,8 @@ impl Identities {
                 return Err(Error::Config(advice.to_owned()));
             }
             let invalid = || Error::Config(format!("{path} is not a file of age private keys"));
-            let (text, before) = (read_key_file(Path::new(path))?, all.len());
+            let text = read_key_file(Path::new(path))?;
+            let before = all.len();
             for line in key_lines(&text) {
                 all.push(keys::private(line).ok_or_else(invalid)?);
             }

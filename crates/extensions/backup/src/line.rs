@@ -200,7 +200,8 @@ impl Line {
                             ..plan
                         })
                     } else {
-                        let (plan, ends) = (self.plan_inside(at + 1, target)?, self.ends());
+                        let plan = self.plan_inside(at + 1, target)?;
+                        let ends = self.ends();
                         Some(Plan { ends, ..plan })
                     }
                 })
@@ -255,8 +256,10 @@ impl Line {
 
 impl std::fmt::Display for Span {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (first, last) = (&self.first, &self.last);
-        let (from, to) = (format_time(first.time), format_time(last.time));
+        let first = &self.first;
+        let last = &self.last;
+        let from = format_time(first.time);
+        let to = format_time(last.time);
         write!(
             f,
             "revisions {} to {}, from {from} to {to}",

@@ -49,10 +49,13 @@ impl Graphs {
     /// Starts sampling until the member stops.
     pub fn start(sources: &Sources, member: &Arc<impl Frontend>) -> Arc<Self> {
         let graphs = Arc::<Self>::default();
-        let (recorded, member) = (Arc::clone(&graphs), Arc::clone(member));
-        let (view, sources) = (&sources.view, sources.clone());
+        let recorded = Arc::clone(&graphs);
+        let member = Arc::clone(member);
+        let view = &sources.view;
+        let sources = sources.clone();
         view.spawn(async move {
-            let (mut count, mut earlier) = (0, Syncs::read(&sources.view));
+            let mut count = 0;
+            let mut earlier = Syncs::read(&sources.view);
             while !sources.view.is_stopping() {
                 let start = Instant::now();
                 let interval = if count < EARLY_SAMPLES {
@@ -91,7 +94,8 @@ impl Graphs {
 
     /// Returns how many of the member's `total` leader changes happened in the last `period`.
     pub fn recent_leader_changes(&self, total: u64, period: Duration) -> u64 {
-        let (samples, start) = (self.0.lock(), unix_time().saturating_sub(period.as_secs()));
+        let samples = self.0.lock();
+        let start = unix_time().saturating_sub(period.as_secs());
         let before = samples.iter().rfind(|sample| sample.time <= start);
         // The first leader that a member learns of replaces none.
         total.saturating_sub(before.map_or(0, |sample| sample.leader_changes).max(1))

@@ -144,10 +144,8 @@ mod tests {
             let hosts = Vec::from_iter((!is_tls).then(|| "db.test".to_owned()));
             check_api_request(&request(is_tls, &headers), &hosts).is_ok()
         };
-        let (json, own) = (
-            "application/json; charset=utf-8",
-            ("origin", "http://db.test:2379"),
-        );
+        let json = "application/json; charset=utf-8";
+        let own = ("origin", "http://db.test:2379");
         assert!(passes(false, json, own));
         assert!(passes(false, json, ("user-agent", "curl")));
         assert!(passes(true, json, ("origin", "https://db.test:2379")));

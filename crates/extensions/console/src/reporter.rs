@@ -189,7 +189,8 @@ impl Reporter {
     async fn read_syncs(self: Arc<Self>) {
         while !self.view.is_stopping() {
             self.view.runtime.sleep(SYNC_PERIOD / SYNC_READINGS).await;
-            let (reading, mut readings) = (Syncs::read(&self.view), self.syncs.lock());
+            let reading = Syncs::read(&self.view);
+            let mut readings = self.syncs.lock();
             if readings.len() == SYNC_READINGS as usize {
                 readings.pop_front();
             }

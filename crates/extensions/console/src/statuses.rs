@@ -53,7 +53,8 @@ impl Sources {
     async fn member_status(&self, member: membership::Member) -> MemberStatus {
         if member.id == self.view.id {
             let release = self.view.membership().settings().server_version;
-            let (version, space) = (Some(release.to_string()), Some(self.space.report()));
+            let version = Some(release.to_string());
+            let space = Some(self.space.report());
             return MemberStatus {
                 member,
                 version,

@@ -63,7 +63,8 @@ impl InitialAuth {
 
     async fn run(self: Arc<Self>) {
         let view = &self.view;
-        let (mut next_attempt, mut next_warning) = (Duration::ZERO, view.now() + WARN_INTERVAL);
+        let mut next_attempt = Duration::ZERO;
+        let mut next_warning = view.now() + WARN_INTERVAL;
         let mut attempts = 0;
         while self.is_pending() {
             if view.is_stopping() {

@@ -32,7 +32,9 @@ impl fmt::Display for Difference {
                         }| {
             format!("revision {revision} and key hash {keys:016x} at entry {index} of term {term}")
         };
-        let (peer, own, theirs) = (Hex(self.peer), describe(self.own), describe(self.theirs));
+        let peer = Hex(self.peer);
+        let own = describe(self.own);
+        let theirs = describe(self.theirs);
         write!(
             f,
             "members have diverged: this one has {own}, but {peer} has {theirs}"

@@ -126,7 +126,8 @@ impl Integrity {
 
     /// Updates the findings about this member's digests.
     async fn evaluate_survey(&self, survey: &Survey, generation: u64) {
-        let (contradiction, mismatch) = (survey.contradiction(&survey.own), survey.mismatch());
+        let contradiction = survey.contradiction(&survey.own);
+        let mismatch = survey.mismatch();
         let has_no_majority = survey.verdicts_conflict() || self.member.is_single_member();
         self.powers.quarantine.update(|findings| {
             if findings.generation() != generation {
@@ -182,7 +183,8 @@ impl Integrity {
     /// Transfers leadership to a voter in better condition. A transfer blocks proposals, so the
     /// voter must have caught up. Returns whether a transfer has started.
     pub(super) fn resign(&self, survey: &Survey) -> bool {
-        let (mut candidates, caught_up) = (survey.successors(), self.member.caught_up_members());
+        let mut candidates = survey.successors();
+        let caught_up = self.member.caught_up_members();
         candidates.retain(|id| caught_up.contains(id));
         let progress = self.member.progress();
         let successor = choose_successor(
@@ -230,7 +232,8 @@ impl Integrity {
     /// Returns the voters as this member and each reachable peer list them. Empty unless another
     /// member is the leader and has responded, and no membership change is in progress.
     async fn configurations(&self) -> Vec<Vec<u64>> {
-        let (leader, peers) = (self.member.leader(), self.peers.reachable());
+        let leader = self.member.leader();
+        let peers = self.peers.reachable();
         let voters_of = async |peer: &Peer| {
             let members = self
                 .peers
@@ -298,7 +301,8 @@ mod tests {
 
     #[test]
     fn pause_between_started_transfers_doubles_up_to_a_limit() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut backoff = TransferBackoff::new(second, second);
         let mut transfers = Vec::new();
         for time in 0..120 {

@@ -24,7 +24,8 @@ impl Integrity {
     /// Notifies the reachable peers that this member is shutting down. Returns within a bounded
     /// time.
     pub(super) async fn notify_peers_of_shutdown(&self, reason: &str) {
-        let (peers, timeout) = (self.peers.reachable(), self.member.intervals.peer_request);
+        let peers = self.peers.reachable();
+        let timeout = self.member.intervals.peer_request;
         let notify = async |peer: &Peer| {
             while let Err(error) = self.send_notice(peer, reason).await {
                 tracing::debug!("remote-peer-id" = %Hex(peer.id), %error, "a member was not told");

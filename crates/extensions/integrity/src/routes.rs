@@ -99,7 +99,8 @@ impl Integrity {
                 fingerprint: fingerprint.and_then(parse_fingerprint),
             })
         };
-        let (request, timeout) = (DIGESTS.request(""), self.member.intervals.peer_request);
+        let request = DIGESTS.request("");
+        let timeout = self.member.intervals.peer_request;
         self.peers
             .request(&peer.urls, request, timeout, parse)
             .await

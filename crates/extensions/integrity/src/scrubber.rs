@@ -43,7 +43,8 @@ impl Worker for Scrubber {
 
     /// Verifies the next records.
     fn step(&mut self) {
-        let (member, store) = (&self.member, &self.storage.store);
+        let member = &self.member;
+        let store = &self.storage.store;
         self.pause = self.settings.scrub_step;
         match store
             .verifier()

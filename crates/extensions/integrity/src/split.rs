@@ -59,7 +59,8 @@ impl SplitDetector {
     async fn run(self: Arc<Self>) {
         let mut next_log = Duration::ZERO;
         while !self.member.is_stopping() {
-            let (found, now) = (self.search().await, self.member.now());
+            let found = self.search().await;
+            let now = self.member.now();
             let gauge = &self.member.metrics.own.cluster_split;
             let mut pause = self.min_pause;
             if found.is_empty() {

@@ -70,7 +70,8 @@ impl Mismatch {
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (index, digests) = (self.index, self.digests());
+        let index = self.index;
+        let digests = self.digests();
         write!(
             f,
             "members changed different data with the entries up to {index}; digests: {digests}"
@@ -285,7 +286,8 @@ mod tests {
 
     #[test]
     fn a_voter_stops_only_while_healthy_voters_form_a_quorum_without_it() {
-        let (own, healthy) = (Some(Stopping), Some(Healthy));
+        let own = Some(Stopping);
+        let healthy = Some(Healthy);
         assert_eq!(exit(3, &[own, healthy, healthy]), Exit::Stop);
         assert_eq!(exit(3, &[own, None, None]), Exit::Stop);
         assert_eq!(exit(3, &[Some(Diverged), healthy, healthy]), Exit::Announce);
@@ -307,7 +309,8 @@ mod tests {
 
     #[test]
     fn of_two_voters_that_want_to_stop_the_one_with_the_higher_id_yields() {
-        let (stopping, healthy) = ((&[][..], Some(Stopping)), (&[][..], Some(Healthy)));
+        let stopping = (&[][..], Some(Stopping));
+        let healthy = (&[][..], Some(Healthy));
         let mut survey = survey(5, &[stopping, stopping, healthy, healthy, healthy]);
         let voters = [survey.voters.clone()];
         assert_eq!(survey.exit(&voters), Exit::Announce);
@@ -339,7 +342,8 @@ mod tests {
 
     #[test]
     fn verdicts_that_leave_no_majority_conflict() {
-        let (diverged, healthy) = ((&[][..], Some(Diverged)), (&[][..], Some(Healthy)));
+        let diverged = (&[][..], Some(Diverged));
+        let healthy = (&[][..], Some(Healthy));
         assert!(survey(3, &[diverged, diverged, healthy]).verdicts_conflict());
         assert!(!survey(5, &[diverged, diverged, healthy]).verdicts_conflict());
         assert!(!survey(2, &[diverged, healthy]).verdicts_conflict());

@@ -86,7 +86,8 @@ fn parse(source: Text) -> Result<Rules, String> {
     if entries.len() > MAX_RULES {
         return Err(format!("there are more than {MAX_RULES} rules"));
     }
-    let (mut list, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut list = Vec::new();
+    let mut seen = BTreeSet::new();
     for (number, entry) in (1..).zip(entries) {
         let name = format!("rule {number} ({:?})", entry.prefix.value);
         if entry.prefix.value.is_empty() && !source.is_empty_quotes(&entry.prefix) {
@@ -161,7 +162,8 @@ fn parse_size(text: &str) -> Option<u64> {
 
 /// Replaces the rules whenever the file has changed and is valid.
 pub(crate) async fn reload(limits: Arc<PrefixLimits>) {
-    let (runtime, path) = (&limits.member.runtime, &limits.path);
+    let runtime = &limits.member.runtime;
+    let path = &limits.path;
     tracing::info!(
         path,
         rules = limits.rules.load().list.len(),
@@ -193,7 +195,8 @@ pub(crate) async fn reload(limits: Arc<PrefixLimits>) {
 
 impl PrefixLimits {
     fn replace_rules(&self, rules: Result<Rules, String>) {
-        let (path, metrics) = (&self.path, &self.member.metrics.own);
+        let path = &self.path;
+        let metrics = &self.member.metrics.own;
         let rules = rules.and_then(|new| new.check_replaces(&self.rules.load()).map(|()| new));
         metrics.prefix_limits_invalid.set(rules.is_err().into());
         self.status.lock().file_error = rules.as_ref().err().cloned();

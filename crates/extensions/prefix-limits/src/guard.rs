@@ -23,13 +23,15 @@ const MAX_SHOWN_BYTES: usize = 256;
 
 impl WriteGuard for PrefixLimits {
     fn may_refuse(&self, op: &Op) -> bool {
-        let (rules, store) = (self.rules.load(), self.inspector.store());
+        let rules = self.rules.load();
+        let store = self.inspector.store();
         !Changes::possible(op).excesses(&rules, store).is_empty()
     }
 
     fn judge(self: Arc<Self>, op: &Op) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let (rules, store) = (self.rules.load_full(), self.inspector.store());
+            let rules = self.rules.load_full();
+            let store = self.inspector.store();
             if Changes::possible(op)
                 .excesses(&rules, store)
                 .iter()
@@ -50,7 +52,8 @@ impl WriteGuard for PrefixLimits {
                     {
                         return self.decide(&changes);
                     }
-                    let (this, txn) = (Arc::clone(&self), txn.clone());
+                    let this = Arc::clone(&self);
+                    let txn = txn.clone();
                     let decide =
                         move || this.decide(&Changes::chosen(&txn, this.inspector.store()));
                     self.inspector.inspect(decide).await?
@@ -83,7 +86,8 @@ impl PrefixLimits {
     fn record(&self, Excess { rule, scope, limit }: &Excess<'_>) {
         let counters = &self.member.metrics.own.prefix_limit_exceeded;
         counters.with_label_values(&rule.labels()).inc();
-        let (now, mut last) = (self.member.now(), rule.last_excess.lock());
+        let now = self.member.now();
+        let mut last = rule.last_excess.lock();
         if last
             .as_ref()
             .is_some_and(|(at, _)| now < *at + LOG_INTERVAL)

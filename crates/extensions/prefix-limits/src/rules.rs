@@ -117,7 +117,8 @@ impl Rules {
             if let Some(old) = current.list.iter().find(is_same)
                 && let Some(blank) = new.blanks.iter().find(|blank| blank.differs(old, new))
             {
-                let (prefix, field) = (&new.prefix, blank.name());
+                let prefix = &new.prefix;
+                let field = blank.name();
                 return Err(format!(
                     "rule {number} ({prefix:?}): {field} has no value; set one, or leave the field out"
                 ));
@@ -129,7 +130,8 @@ impl Rules {
     /// Warns about what the file's author probably did not intend.
     pub fn warn_about_mistakes(&self) {
         for rule in &self.list {
-            let (prefix, depth) = (&rule.prefix, rule.depth);
+            let prefix = &rule.prefix;
+            let depth = rule.depth;
             for field in rule.blanks.iter().map(|blank| blank.name()) {
                 let message = "a field of a prefix limit has no value, and is ignored";
                 tracing::warn!(prefix, depth, field, "{message}");

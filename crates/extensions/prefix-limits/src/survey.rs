@@ -25,11 +25,13 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Keeps the metrics and the status up to date.
 pub(crate) async fn run(limits: Arc<PrefixLimits>) {
-    let (runtime, metrics) = (&limits.member.runtime, &limits.member.metrics.own);
+    let runtime = &limits.member.runtime;
+    let metrics = &limits.member.metrics.own;
     let mut exported = BTreeSet::new();
     while !limits.member.is_stopping() {
         let rules = limits.rules.load_full();
-        let (this, surveyed) = (Arc::clone(&limits), Arc::clone(&rules));
+        let this = Arc::clone(&limits);
+        let surveyed = Arc::clone(&rules);
         let survey = runtime.blocking("limits-survey", move || {
             let started = this.member.runtime.now();
             let found = fullest(&surveyed, this.inspector.store(), b"");
@@ -96,7 +98,8 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn run(mut self) -> Vec<LimitUsage> {
-        let (rule, root) = (self.rule, self.rule.prefix.as_bytes());
+        let rule = self.rule;
+        let root = self.rule.prefix.as_bytes();
         if rule.mode == Mode::Exempt || !self.overlaps(root) {
             return Vec::new();
         }

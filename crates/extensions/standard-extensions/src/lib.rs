@@ -110,7 +110,8 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
         host.tap_writes(tap);
     }
     if let Some(retention) = settings.defrag.nospace_retention {
-        let (space, backups) = (Arc::clone(&defrag), Arc::clone(&backups));
+        let space = Arc::clone(&defrag);
+        let backups = Arc::clone(&backups);
         host.add(NoSpaceCompaction::new(
             retention,
             space,
@@ -130,7 +131,8 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
         ))
     });
     let awaits_auth = settings.seed.is_some_and(|seed| {
-        let (setup, transfer) = (host.auth_setup(), host.leader_transfer());
+        let setup = host.auth_setup();
+        let transfer = host.leader_transfer();
         let extension = InitialAuth::new(seed, host.view(), host.inspector(), setup, transfer);
         host.add(extension).is_pending()
     });

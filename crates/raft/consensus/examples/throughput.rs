@@ -104,7 +104,8 @@ fn main() {
         args.get(at)
             .map_or(default, |text| text.parse().expect("a number"))
     };
-    let (entries, batch) = (number(0, 1_000_000), number(1, 64));
+    let entries = number(0, 1_000_000);
+    let batch = number(1, 64);
     let size = number(2, 300) as usize;
     let in_flight = number(3, 4 * batch);
     let start = Start::bootstrap(&[(1, Bytes::new())]);
@@ -150,7 +151,8 @@ fn bench_core(entries: u64, batch: u64, size: usize) {
     settle(&mut core);
     assert_eq!(core.leadership().role, Role::Leader);
     let data = Bytes::from(vec![7; size]);
-    let (wall, before) = (Instant::now(), cpu_time());
+    let wall = Instant::now();
+    let before = cpu_time();
     for _ in 0..entries / batch {
         core.propose((0..batch).map(|id| Proposal::new(id, data.clone())));
         settle(&mut core);
@@ -181,7 +183,8 @@ fn bench_node(log: Box<dyn LogStore>, start: Start, numbers: [u64; 3], size: usi
     counter.wait(2);
     let first = 2;
     let data = Bytes::from(vec![7; size]);
-    let (wall, before) = (Instant::now(), cpu_time());
+    let wall = Instant::now();
+    let before = cpu_time();
     let mut sent = 0;
     while sent < entries {
         counter.wait((first + sent + batch).saturating_sub(in_flight));

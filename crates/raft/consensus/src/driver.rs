@@ -141,7 +141,8 @@ impl Driver {
         });
         if is_taken {
             self.detect_long_pause((self.sinks.clock)());
-            let (fed, processed) = (self.feed(), self.process_output());
+            let fed = self.feed();
+            let processed = self.process_output();
             // The queue held nothing that stops the node, and a guest does not write the WAL.
             debug_assert!(fed == Next::Continue && processed == Next::Continue);
         }
@@ -235,7 +236,8 @@ impl Driver {
             self.core.report_unreachable(id);
         }
         for message in queue.messages.drain(..) {
-            let (kind, from) = (message.r#type, message.from);
+            let kind = message.r#type;
+            let from = message.from;
             if let Err(error) = self.core.step(message) {
                 self.log_rejection(kind, from, &error);
             }
@@ -335,7 +337,8 @@ impl Driver {
             let job = self.take_inline_job(&mut out);
             self.dispatch(out);
             if let Some(job) = job {
-                let (epoch, number) = (job.epoch, job.number);
+                let epoch = job.epoch;
+                let number = job.number;
                 match self.sinks.log.write_inline(job) {
                     Ok(false) => {}
                     Ok(true) => {

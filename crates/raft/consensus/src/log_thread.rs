@@ -45,7 +45,8 @@ impl LogThread {
     /// Main function of the log thread.
     pub fn run(&self) {
         let mut load = LoadMeter::new(BUSY_LOAD);
-        let (mut jobs, mut entries) = (Vec::new(), 0);
+        let mut jobs = Vec::new();
+        let mut entries = 0;
         while self.jobs.wait(None) {
             if load.record(entries) {
                 std::thread::yield_now();

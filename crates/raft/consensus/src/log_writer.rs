@@ -62,7 +62,8 @@ impl LogWriter {
     }
 
     fn append(&mut self, job: &Persist) -> Result<(), StoreError> {
-        let (old, new) = (self.hard_state, job.hard_state.unwrap_or(self.hard_state));
+        let old = self.hard_state;
+        let new = job.hard_state.unwrap_or(self.hard_state);
         debug_assert!(new.term >= old.term);
         debug_assert!(
             new.term > old.term || old.vote == 0 || new.vote == old.vote,

@@ -127,7 +127,8 @@ impl LogStorage {
     pub fn slice(&self, low: u64, high: u64, max_bytes: u64, max_entries: usize) -> Vec<Entry> {
         let first = self.evicted_to() + 1;
         debug_assert!(first <= low && low <= high && high <= self.last() + 1);
-        let (from, to) = ((low - first) as usize, (high - first) as usize);
+        let from = (low - first) as usize;
+        let to = (high - first) as usize;
         let entries = self.entries.range(from..to).take(max_entries.max(1));
         take_fitting(entries, max_bytes)
     }
@@ -199,7 +200,8 @@ impl LogStorage {
             && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index)
         {
             self.bytes -= entry_size(&entry);
-            let (index, term) = (entry.index, entry.term);
+            let index = entry.index;
+            let term = entry.term;
             self.evicted.pop_back_if(|last| last.term == term);
             self.evicted.push_back(Position { index, term });
         }

@@ -65,7 +65,8 @@ pub(crate) fn log_transition(id: u64, pre_vote: bool, before: Leadership, now: L
 
 /// Logs outgoing vote requests, vote responses and `MsgTimeoutNow`.
 pub(crate) fn log_sent(id: u64, message: &Message) {
-    let (to, term) = (message.to, message.term);
+    let to = message.to;
+    let term = message.term;
     let log_request = |name: &str| {
         tracing::info!(
             target: "raft",

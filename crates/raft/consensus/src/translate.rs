@@ -50,7 +50,8 @@ fn unwrap(data: &Bytes) -> Bytes {
 
 /// Converts an entry from the WAL or a message for `raft`.
 pub(crate) fn entry_in(entry: raftpb::Entry) -> eraftpb::Entry {
-    let (term, index) = (entry.term, entry.index);
+    let term = entry.term;
+    let index = entry.index;
     if entry.r#type == raftpb::EntryType::Normal as i32 {
         return eraftpb::Entry {
             term,
@@ -107,7 +108,8 @@ pub(crate) fn hard_state_out(state: &eraftpb::HardState) -> raftpb::HardState {
 }
 
 pub(crate) fn conf_state_in(state: &raftpb::ConfState) -> eraftpb::ConfState {
-    let (voters, learners) = (state.voters.clone(), state.learners.clone());
+    let voters = state.voters.clone();
+    let learners = state.learners.clone();
     eraftpb::ConfState {
         voters,
         learners,
@@ -302,14 +304,16 @@ fn check_append(message: &raftpb::Message) -> Result<(), StepError> {
     if (message.index == 0) != (message.log_term == 0) {
         return Err(StepError::Malformed("append after an invalid log position"));
     }
-    let (mut index, mut term) = (message.index, message.log_term.max(1));
+    let mut index = message.index;
+    let mut term = message.log_term.max(1);
     for entry in &message.entries {
         if entry.index != index + 1 || entry.term < term {
             return Err(StepError::Malformed(
                 "entries of an append are not contiguous",
             ));
         }
-        (index, term) = (entry.index, entry.term);
+        index = entry.index;
+        term = entry.term;
     }
     if !message.entries.is_empty() && term > message.term {
         return Err(StepError::Malformed("entry newer than its sender's term"));

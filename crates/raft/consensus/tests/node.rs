@@ -174,7 +174,8 @@ fn start(
     transport: Box<dyn Transport>,
 ) -> (Node, Arc<Seen>) {
     let (node, seen, batches) = start_manual(config, start, log, transport);
-    let (apply_node, apply_seen) = (node.clone(), Arc::clone(&seen));
+    let apply_node = node.clone();
+    let apply_seen = Arc::clone(&seen);
     std::thread::Builder::new()
         .spawn(move || apply_all(&apply_node, &batches, &apply_seen))
         .unwrap();
@@ -411,7 +412,8 @@ fn queue_of_peer_messages_is_bounded_in_items_and_in_bytes() {
             max_queued_bytes: 10_000,
             ..config(1)
         };
-        let ((report, blocked), (release, wait)) = (channel(), channel());
+        let (report, blocked) = channel();
+        let (release, wait) = channel();
         let wiring = Wiring {
             log: Box::new(TestLog::default()),
             transport: Box::new(NoPeers),

@@ -93,7 +93,8 @@ pub(crate) fn check(config: &Config, headers: &HeaderMap) -> Result<(), &'static
     let remote_version = version(headers, &SERVER_VERSION);
     let remote_minimum = version(headers, &MIN_CLUSTER_VERSION);
     let name = text(headers, &SERVER_FROM);
-    let (id, cluster_id) = (config.id_hex(), config.cluster_id_hex());
+    let id = config.id_hex();
+    let cluster_id = config.cluster_id_hex();
     let error = if remote_version.cluster() < config.min_cluster_version.cluster() {
         "remote version is too low"
     } else if remote_minimum.cluster() > config.version.cluster() {

@@ -170,14 +170,16 @@ impl Deadline {
             return result;
         };
         if result.is_ready() {
-            (self.since, self.is_overdue) = (None, false);
+            self.since = None;
+            self.is_overdue = false;
             return result;
         }
         let deadline = *self.since.get_or_insert_with(Instant::now) + limit;
         loop {
             ready!(self.sleep.as_mut().poll(cx));
             if self.is_overdue {
-                (self.since, self.is_overdue) = (None, false);
+                self.since = None;
+                self.is_overdue = false;
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")));
             }
             let now = Instant::now();

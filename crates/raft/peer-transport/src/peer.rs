@@ -65,12 +65,14 @@ impl Peer {
     /// Returns its outbox.
     pub fn attach(&self, kind: StreamKind) -> Arc<Outbox> {
         let config = &self.link.shared.config;
-        let (capacity, bytes) = (config.stream_queue, config.stream_queue_bytes);
+        let capacity = config.stream_queue;
+        let bytes = config.stream_queue_bytes;
         let outbox = Arc::new(Outbox::new(capacity, bytes));
         // Counted before another thread can close it.
         self.link.activity.stream_opened(Instant::now());
         let old = self.streams.attach(kind, Arc::clone(&outbox));
-        let (from, to) = (config.id_hex(), Hex(self.link.id));
+        let from = config.id_hex();
+        let to = Hex(self.link.id);
         tracing::info!(from = %from, to = %to, "stream-type" = %kind, "set message encoder");
         if let Some(old) = old {
             self.close_outbox(kind, &old);

@@ -88,7 +88,8 @@ async fn probe(link: &Link) {
 async fn probe_once(link: &Link) -> Result<(Duration, SystemTime, SystemTime), String> {
     let url = link.picker.pick().ok_or("peer has no URL")?;
     let request = Request::new(client::full(Bytes::new()));
-    let (start, sent) = (Instant::now(), SystemTime::now());
+    let start = Instant::now();
+    let sent = SystemTime::now();
     let response = link
         .shared
         .http
@@ -121,7 +122,8 @@ async fn probe_once(link: &Link) -> Result<(Duration, SystemTime, SystemTime), S
 
 /// Logs any problem and reports the round-trip time. Returns the delay until the next report.
 fn report(link: &Link, status: &Status) -> Duration {
-    let (id, rtt) = (Hex(link.id), GoDuration(status.round_trip));
+    let id = Hex(link.id);
+    let rtt = GoDuration(status.round_trip);
     let delay = if let Some(error) = &status.failure {
         tracing::warn!(
             "round-tripper-name" = ROUND_TRIPPER,

@@ -38,7 +38,8 @@ enum StreamEnd {
 /// Keeps a stream from the peer open, redialling until its link is closed.
 pub(crate) async fn run(peer: Arc<Peer>, kind: StreamKind) {
     let link = &peer.link;
-    let (local, remote) = (link.shared.config.id_hex(), Hex(link.id));
+    let local = link.shared.config.id_hex();
+    let remote = Hex(link.id);
     tracing::info!(
         "stream-reader-type" = %kind,
         "local-member-id" = %local,
@@ -105,7 +106,8 @@ async fn attempt(peer: &Peer, kind: StreamKind) -> bool {
 /// Runs one connection. Returns an error only if the stream could not be opened.
 async fn stream(peer: &Peer, kind: StreamKind, url: &PeerUrl) -> Result<(), SendError> {
     let shared = &peer.link.shared;
-    let (http, config) = (&shared.http, &shared.config);
+    let http = &shared.http;
+    let config = &shared.config;
     let limits = (Some(config.read_timeout), Some(config.write_timeout));
     let dialer = http.dialer.as_ref();
     let opened = client::open(dialer, url, http.dial_timeout, limits.0, limits.1).await;
@@ -188,7 +190,8 @@ async fn accept(peer: &Peer, response: Response<Incoming>) -> Result<Incoming, S
 /// Reads a stream until it ends.
 async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
     let link = &peer.link;
-    let (local, remote) = (link.shared.config.id_hex(), Hex(link.id));
+    let local = link.shared.config.id_hex();
+    let remote = Hex(link.id);
     link.activity.stream_opened(Instant::now().into_std());
     tracing::info!(
         "stream-reader-type" = %kind,
@@ -259,7 +262,8 @@ fn deliver_frame(peer: &Peer, frame: Frame) {
     if peer.is_paused() {
         return;
     }
-    let (kind, from) = (message.r#type, message.from);
+    let kind = message.r#type;
+    let from = message.from;
     match link.shared.enqueue(message) {
         Ok(()) => {}
         Err(Rejected::Raft(consensus::StepError::Full)) => {

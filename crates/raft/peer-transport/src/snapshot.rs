@@ -56,7 +56,8 @@ pub(crate) async fn send(link: Arc<Link>, snapshot: SnapshotToSend) {
         .map_or(0, |snapshot| snapshot.metadata.index);
     // The logged size includes the message.
     let bytes = length + prost::Message::encoded_len(&message) as u64;
-    let (to, size) = (Hex(link.id), go_compat::human_bytes(bytes));
+    let to = Hex(link.id);
+    let size = go_compat::human_bytes(bytes);
     let observer = &link.shared.observer;
     let from = link.shared.config.id_hex();
     tracing::info!(%from, %to, bytes, size, "sending merged snapshot");
@@ -111,7 +112,8 @@ async fn post(
     request.headers_mut().insert(header::CONTENT_TYPE, kind);
     client::set_target(&mut request, &url, "/raft/snapshot").map_err(SendError::Io)?;
 
-    let (http, config) = (&link.shared.http, &link.shared.config);
+    let http = &link.shared.http;
+    let config = &link.shared.config;
     let opened = client::open(
         http.dialer.as_ref(),
         &url,

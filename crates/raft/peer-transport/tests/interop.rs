@@ -188,7 +188,8 @@ fn works_with(version: Version, cluster_version: &'static str) {
     let mut go = plan.go(binary, "m1", &[]);
     go.wait_ready().unwrap_or_else(|error| panic!("{error}"));
     let ctl = go.etcdctl(ctl);
-    let (own_id, go_id) = (ours.id, plan.id("m1"));
+    let own_id = ours.id;
+    let go_id = plan.id("m1");
 
     move_leader(&ours, &go, &ctl, own_id, go_id);
     put(&go, "theirs-", 100);
@@ -436,7 +437,8 @@ fn joining_etcd_member_accepts_our_responses() {
         plan.cluster = 0xabc;
         plan.members[1].member.client_urls = vec!["http://127.0.0.1:1".to_owned()];
         plan.members[0].member.name.clear();
-        let (own_id, go_id) = (plan.id("rust"), plan.id("m1"));
+        let own_id = plan.id("rust");
+        let go_id = plan.id("m1");
 
         let runtime = PeerRuntime::start(1).unwrap();
         let transport = Transport::new(

@@ -194,7 +194,8 @@ impl TestPeer {
     async fn request(&self, request: &[u8]) -> DuplexStream {
         let (mut near, far) = tokio::io::duplex(8 << 10);
         near.write_all(request).await.unwrap();
-        let (server, stop) = (self.server.clone(), CancellationToken::new());
+        let server = self.server.clone();
+        let stop = CancellationToken::new();
         tokio::spawn(async move { server.serve_connection(Box::new(far), stop).await });
         near
     }
@@ -222,7 +223,8 @@ impl TestPeer {
 
     /// Returns two peers with all four streams established.
     fn pair() -> (Self, Self) {
-        let (a, b) = (Self::start(0xa, |_| {}), Self::start(0xb, |_| {}));
+        let a = Self::start(0xa, |_| {});
+        let b = Self::start(0xb, |_| {});
         a.add_peer(&b);
         b.add_peer(&a);
         wait_until("the streams are established", || {
@@ -329,7 +331,8 @@ fn large_entries_arrive_intact() {
 
 #[test]
 fn remote_is_reached_by_post_and_can_respond() {
-    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |_| {});
     a.transport.add_remote(b.id, std::slice::from_ref(&b.url));
     // Messages to ID 0, the local member or an unknown ID are ignored.
     for to in [0, 0xa, 0xc] {
@@ -347,7 +350,8 @@ fn remote_is_reached_by_post_and_can_respond() {
 
 #[test]
 fn former_remotes_do_not_lock_out_a_new_one() {
-    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |_| {});
     for id in (100..200).chain([b.id]) {
         a.transport.add_remote(id, std::slice::from_ref(&b.url));
     }
@@ -358,7 +362,8 @@ fn former_remotes_do_not_lock_out_a_new_one() {
 
 #[test]
 fn misaddressed_message_is_rejected_and_reported() {
-    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |_| {});
     // Another member now listens at `c`'s URL.
     a.transport.add_remote(0xc, std::slice::from_ref(&b.url));
     a.transport
@@ -403,7 +408,8 @@ fn rejects_a_release_that_is_too_old() {
 
 #[test]
 fn fails_over_to_the_next_url() {
-    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |_| {});
     b.add_peer(&a);
     // Port 1 sorts before the real one.
     let urls = ["http://127.0.0.1:1".to_owned(), b.url.clone()];
@@ -420,7 +426,8 @@ fn fails_over_to_the_next_url() {
 
 #[test]
 fn a_moved_member_is_found_at_its_new_url() {
-    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |_| {});
     a.transport
         .add_peer(b.id, &["http://127.0.0.1:1".to_owned()]);
     a.transport
@@ -662,7 +669,8 @@ impl Read for Failing {
 
 #[test]
 fn databases_arrive_whole_or_not_at_all() {
-    let (a, b) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let a = TestPeer::start(0xa, |_| {});
+    let b = TestPeer::start(0xb, |_| {});
     a.transport.add_remote(b.id, std::slice::from_ref(&b.url));
     let database: Vec<u8> = (0..10_000_019_u32).map(|n| (n / 251 + n) as u8).collect();
     let length = database.len() as u64;
@@ -978,8 +986,10 @@ fn no_request_succeeds_in_another_cluster_or_keeps_a_connection_to_it() {
     let own = TestPeer::start(0xb, |_| {});
     let foreign = TestPeer::start(0xb, |config| config.cluster_id = 0xc2);
     let (client, dns) = client_with_dns(&own.runtime, &foreign.url);
-    let (url, urls) = (&own.url, std::slice::from_ref(&own.url));
-    let (lease, wait) = (LeaseTimeToLiveRequest { id: 5, keys: false }, WAIT_TIMEOUT);
+    let url = &own.url;
+    let urls = std::slice::from_ref(&own.url);
+    let lease = LeaseTimeToLiveRequest { id: 5, keys: false };
+    let wait = WAIT_TIMEOUT;
     let successes = async || {
         [
             client.renew_lease(url, 7, wait).await.is_ok(),
@@ -1028,7 +1038,8 @@ fn only_the_own_cluster_can_report_a_removal() {
 
 #[test]
 fn busy_connection_follows_dns_but_outlasts_its_outage() {
-    let (old, new) = (TestPeer::start(0xa, |_| {}), TestPeer::start(0xb, |_| {}));
+    let old = TestPeer::start(0xa, |_| {});
+    let new = TestPeer::start(0xb, |_| {});
     let responder = |client: &PeerClient| {
         std::thread::sleep(SECOND / 10);
         let query = client.get_members(std::slice::from_ref(&old.url), WAIT_TIMEOUT, true);

@@ -115,7 +115,8 @@ impl Bootstrap<'_> {
 
     /// Like [`Bootstrap::run`], with the inputs of the plan that `--auto-join` has collected.
     pub fn run_with(&self, grounds: &Grounds) -> Result<Boot, StartError> {
-        let (fs, config) = (self.fs.as_ref(), self.config);
+        let fs = self.fs.as_ref();
+        let config = self.config;
         let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
         self.reclaim_if_full(&dirs, grounds.intent.force);
         let lock = DatabaseLock::acquire(fs, &dirs, config.backend.lock_timeout)?;

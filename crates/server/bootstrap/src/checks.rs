@@ -112,7 +112,8 @@ fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> StartError {
         );
     }
     let cause = cause.map(|cause| format!("{cause}: ")).unwrap_or_default();
-    let (log, database) = (dirs.wal.display(), dirs.db());
+    let log = dirs.wal.display();
+    let database = dirs.db();
     let database = database.display();
     failed(format!(
         "{cause}the write-ahead log in {log} is older than the database {database}, or corrupt; nothing was changed. \

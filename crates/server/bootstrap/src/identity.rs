@@ -41,7 +41,8 @@ impl Files<'_> {
             node_id: self.bootstrap.own(&members).id,
             cluster_id,
         };
-        let (fs, options) = (Arc::clone(self.bootstrap.fs), self.wal_options(&database.0));
+        let fs = Arc::clone(self.bootstrap.fs);
+        let options = self.wal_options(&database.0);
         // The WAL must never appear without these entries, because etcd would elect no leader on it.
         let start = if is_initial {
             initial_log(&members)

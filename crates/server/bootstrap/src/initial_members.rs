@@ -11,7 +11,8 @@ use crate::checks::failed;
 /// contacting them.
 pub fn configured_initial_members(config: &Config) -> Result<Vec<Member>, StartError> {
     let cluster = InitialCluster::parse(&config.initial_cluster).map_err(failed)?;
-    let (name, urls) = (&config.name, &config.advertise_peer_urls);
+    let name = &config.name;
+    let urls = &config.advertise_peer_urls;
     cluster
         .verify_bootstrap(name, urls, config.discovery.is_used(), &mut same_urls())
         .map_err(failed)?;

@@ -108,7 +108,8 @@ impl Bootstrap<'_> {
 
     /// Fetches the cluster that the listed members belong to, and adopts its member IDs.
     fn existing_cluster(&self) -> Result<Placement, StartError> {
-        let (name, urls) = (&self.config.name, &self.config.advertise_peer_urls);
+        let name = &self.config.name;
+        let urls = &self.config.advertise_peer_urls;
         let listed = InitialCluster::parse(&self.config.initial_cluster).map_err(failed)?;
         let mut same = same_urls();
         listed.verify_join(name, urls, &mut same).map_err(failed)?;
@@ -145,7 +146,8 @@ impl Bootstrap<'_> {
         cluster_id: u64,
         members: &[Member],
     ) -> Result<Option<Version>, StartError> {
-        let (name, own) = (&self.config.name, self.release()?);
+        let name = &self.config.name;
+        let own = self.release()?;
         // With `--auto-join`, a peer has responded a moment ago, and one that hangs must not delay the start.
         let timeout = if self.config.auto_join {
             self.config.dial_timeout()

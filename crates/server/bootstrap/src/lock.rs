@@ -29,7 +29,8 @@ impl DatabaseLock {
         dirs: &DataDir,
         timeout: Option<Duration>,
     ) -> Result<Option<Self>, StartError> {
-        let (path, began) = (dirs.db(), Instant::now());
+        let path = dirs.db();
+        let began = Instant::now();
         let mut is_logged = false;
         // Each attempt opens the file again, because its holder may replace it.
         while let Ok(file) = fs.open(&path, OpenOptions::write()) {

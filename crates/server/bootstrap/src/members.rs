@@ -46,7 +46,8 @@ impl Files<'_> {
         let log = &self.whole_log(recovered);
         let review = Evidence { log, ..evidence }.review();
         if let Some(error) = review.startup_error() {
-            let (message, intent) = (LOST_VOTERS, &self.grounds.intent);
+            let message = LOST_VOTERS;
+            let intent = &self.grounds.intent;
             if !intent.force && !intent.report_only {
                 return Err(StartError::Fatal { message, error });
             }

@@ -55,7 +55,8 @@ pub(super) fn open_failed(path: &Path, error: &backend::Error) -> StartError {
 
 /// Logs the sizes of a scanned database.
 pub(super) fn log_recovered(backend: &Backend) {
-    let (size, in_use) = (backend.size(), backend.size_in_use());
+    let size = backend.size();
+    let in_use = backend.size_in_use();
     tracing::info!(
         "backend-size-bytes" = size,
         "backend-size" = %go_compat::human_bytes(size),

@@ -106,7 +106,8 @@ impl Files<'_> {
         // The database overrules the log here, so it must have been validated.
         let scanned = backend.scan();
         scanned.map_err(|error| open_failed(&self.dirs.db(), &error))?;
-        let (fs, dirs) = (self.fs, &self.dirs);
+        let fs = self.fs;
+        let dirs = &self.dirs;
         let load = |(id, _)| Membership::load(self.settings(id, 0), backend).ok();
         let members = dirs.stored_ids(fs).and_then(load);
         let members = members.unwrap_or_else(|| Membership::new(self.settings(0, 0)));
@@ -122,7 +123,8 @@ impl Files<'_> {
             self.dirs.allow_voting(self.fs)?;
             boot.is_sole_voter |= boot.start.conf_state.voters == [boot.member_id];
         } else {
-            (boot.start.incomplete_log, boot.is_sole_voter) = (true, false);
+            boot.start.incomplete_log = true;
+            boot.is_sole_voter = false;
         }
         Ok(boot)
     }

@@ -188,6 +188,7 @@ impl Files<'_> {
 
 /// Returns whether this member is the only voter once all committed entries are applied.
 fn is_sole_voter(boot: &Boot, log: &Recovered) -> bool {
-    let (index, commit) = (applied(&boot.backend), log.hard_state.commit);
+    let index = applied(&boot.backend);
+    let commit = log.hard_state.commit;
     members_after(&boot.membership, &log.entries, index, commit).is_last_voter(boot.member_id)
 }

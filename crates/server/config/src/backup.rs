@@ -63,7 +63,8 @@ pub(crate) fn validate(s: &Settings) -> Result<(), String> {
         (table::BACKUP_RETENTION, 0),
     ] {
         if s.nanos(key) < least {
-            let (least, given) = (format_nanos(least), format_nanos(s.nanos(key)));
+            let least = format_nanos(least);
+            let given = format_nanos(s.nanos(key));
             return Err(format!(
                 "--{} must be at least {least} (set to {given})",
                 key.name

@@ -521,7 +521,8 @@ mod tests {
             ("backup-retention: 0", 0),
             ("grpc-keepalive-interval: 168", 0),
         ] {
-            let (mut settings, mut records) = (Settings::defaults(), Vec::new());
+            let mut settings = Settings::defaults();
+            let mut records = Vec::new();
             apply("/c", Ok(text.into()), &mut settings, &mut records).unwrap();
             assert_eq!(records.len(), warnings, "{text}");
         }

@@ -159,7 +159,8 @@ impl FeatureGates {
             let (name, value) = item
                 .split_once('=')
                 .map_or((item, None), |(n, v)| (n, Some(v)));
-            let (name, value) = (name.trim(), value.map(str::trim));
+            let name = name.trim();
+            let value = value.map(str::trim);
             let value = value.ok_or_else(|| format!("missing bool value for {name}"))?;
             let enabled = parse_bool(value).ok_or_else(|| {
                 format!(

@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn ending_a_history_keeps_the_encryption_even_if_no_new_file_can_be_written() {
         for is_blocked in [false, true] {
-            let (home, fs) = (tempfile::tempdir().unwrap(), &disk::RealFs);
+            let home = tempfile::tempdir().unwrap();
+            let fs = &disk::RealFs;
             let dirs = DataDir::new(home.path(), None);
             dirs.prepare(fs).unwrap();
             let history = json!({"is_encrypted": true});

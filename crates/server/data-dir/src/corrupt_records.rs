@@ -255,7 +255,8 @@ mod tests {
     #[test]
     fn a_restart_adopts_the_list_of_the_installed_database_and_no_other() {
         let dir = tempfile::tempdir().unwrap();
-        let (dirs, fs) = (&DataDir::new(dir.path(), None), &RealFs);
+        let dirs = &DataDir::new(dir.path(), None);
+        let fs = &RealFs;
         dirs.prepare(fs).unwrap();
         for (index, position) in [(7, "b"), (7, "a"), (20, "c")] {
             dirs.store_received_list(fs, index, list(&[position]))
@@ -275,7 +276,8 @@ mod tests {
     #[test]
     fn a_start_fails_until_the_received_list_is_the_marker() {
         let dir = tempfile::tempdir().unwrap();
-        let (dirs, fs) = (&DataDir::new(dir.path(), None), &RealFs);
+        let dirs = &DataDir::new(dir.path(), None);
+        let fs = &RealFs;
         dirs.prepare(fs).unwrap();
         dirs.store_received_list(fs, 7, list(&["a"])).unwrap();
         let obstacle = dirs.marker(Marker::CorruptRecords).with_extension("tmp");
@@ -289,7 +291,8 @@ mod tests {
     #[test]
     fn a_start_ignores_a_list_that_is_ahead_of_its_database() {
         let dir = tempfile::tempdir().unwrap();
-        let (dirs, fs) = (&DataDir::new(dir.path(), None), &RealFs);
+        let dirs = &DataDir::new(dir.path(), None);
+        let fs = &RealFs;
         dirs.prepare(fs).unwrap();
         dirs.write_corrupt_list(fs, 7, &list(&["a"])).unwrap();
         let recovered = |index| dirs.recover_corrupt_list(fs, index).unwrap();

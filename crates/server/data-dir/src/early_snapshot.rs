@@ -89,7 +89,8 @@ mod tests {
                 vote: Vote::Allowed,
             },
         };
-        (start.log.snapshot.index, start.log.snapshot.term) = (10, 2);
+        start.log.snapshot.index = 10;
+        start.log.snapshot.term = 2;
         start.log.entries = (11..=30).map(entry).collect();
         change(&mut start);
         snapshots_before_raft(&start.survey, &start.log, &start.state, start.run)
@@ -132,8 +133,10 @@ mod tests {
     fn missing_file_is_written_only_from_a_database_at_its_index() {
         let writes = |index, snapshot, has_file| {
             snapshots(|it| {
-                (it.survey.frees_segment_at, it.survey.has_file) = (None, has_file);
-                (it.survey.applied.index, it.log.snapshot.index) = (index, snapshot);
+                it.survey.frees_segment_at = None;
+                it.survey.has_file = has_file;
+                it.survey.applied.index = index;
+                it.log.snapshot.index = snapshot;
             })
         };
         assert!(writes(10, 10, false));

@@ -25,7 +25,8 @@ impl DataDir {
         membership: &Membership,
         consistent: u64,
     ) -> Result<(), Error> {
-        let (in_log, local) = (recovered.hard_state.commit, membership.local_id());
+        let in_log = recovered.hard_state.commit;
+        let local = membership.local_id();
         let commit = in_log.max(consistent);
         let members = members_after(membership, &recovered.entries, consistent, commit);
         if members.is_removed(local) {
@@ -101,10 +102,12 @@ fn changes(members: &Membership) -> Vec<Change> {
 /// state.
 fn replace_uncommitted(recovered: &mut Recovered, commit: u64, changes: &[Change]) -> Vec<Entry> {
     let has_uncommitted = discard_uncommitted(recovered, commit);
-    let (state, last) = (&mut recovered.hard_state, recovered.entries.last());
+    let state = &mut recovered.hard_state;
+    let last = recovered.entries.last();
     // If the latest hard state was lost, the stored one has an older term than the last entries.
     if let Some(last) = last.filter(|entry| entry.term > state.term) {
-        (state.term, state.vote) = (last.term, 0);
+        state.term = last.term;
+        state.vote = 0;
     }
     // A joiner that has never heard from a leader is in term 0, which no entry may have.
     state.term = state.term.max(1);
@@ -121,7 +124,8 @@ fn replace_uncommitted(recovered: &mut Recovered, commit: u64, changes: &[Change
     state.commit = commit;
     for entry in &mut forced {
         state.commit += 1;
-        (entry.term, entry.index) = (state.term, state.commit);
+        entry.term = state.term;
+        entry.index = state.commit;
     }
     forced
 }
@@ -168,7 +172,8 @@ mod tests {
     #[test]
     fn forced_entries_take_the_term_of_the_log_if_the_hard_state_is_older() {
         let mut log = Recovered::default();
-        (log.hard_state.term, log.hard_state.vote) = (2, 7);
+        log.hard_state.term = 2;
+        log.hard_state.vote = 7;
         log.entries.push(Entry {
             index: 1,
             term: 3,

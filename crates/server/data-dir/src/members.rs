@@ -22,7 +22,8 @@ pub fn members_of(store: &Store, settings: Settings) -> Option<Membership> {
         .cluster()
         .inspect_err(|error| tracing::warn!(%error, "failed to read the members of a snapshot"))
         .ok()?;
-    let (members, removed) = (cluster.members, cluster.removed);
+    let members = cluster.members;
+    let removed = cluster.removed;
     Some(Membership::of(settings, members, removed, cluster.version))
 }
 
@@ -103,7 +104,8 @@ impl DataDir {
         from: u64,
         wanted: impl Fn(&Entry) -> bool,
     ) -> (Vec<Entry>, u64) {
-        let (mut entries, mut commit) = (Vec::<Entry>::new(), 0);
+        let mut entries = Vec::<Entry>::new();
+        let mut commit = 0;
         let mut scan = Scan::from_index(fs, &self.wal, from).ok();
         while let Some(Ok(Some(record))) = scan.as_mut().map(Scan::next) {
             match record {

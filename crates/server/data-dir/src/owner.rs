@@ -62,7 +62,8 @@ pub fn chown_like(path: &Path, owner: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let expected = std::fs::metadata(owner).map_err(Error::file("stat", owner))?;
-    let (uid, gid) = (expected.uid(), expected.gid());
+    let uid = expected.uid();
+    let gid = expected.gid();
     let mut pending = vec![resolve(path)];
     while let Some(path) = pending.pop() {
         let found = std::fs::symlink_metadata(&path).map_err(Error::file("stat", &path))?;

@@ -59,7 +59,8 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 /// Returns `path`, with `separator` and a number from 2 appended if that is needed to make it free.
 pub(crate) fn first_free(path: &Path, separator: char, is_free: impl Fn(&Path) -> bool) -> PathBuf {
-    let (mut candidate, mut number) = (path.to_owned(), 1);
+    let mut candidate = path.to_owned();
+    let mut number = 1;
     while !is_free(&candidate) {
         number += 1;
         candidate = with_suffix(path, &format!("{separator}{number}"));

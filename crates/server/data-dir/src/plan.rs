@@ -39,7 +39,8 @@ pub struct Listing {
 
 impl Listing {
     fn refuse(&self, owner: &str) -> Refusal {
-        let (owner, name) = (owner.to_owned(), self.name.clone());
+        let owner = owner.to_owned();
+        let name = self.name.clone();
         Refusal::OtherMember { owner, name }
     }
 }

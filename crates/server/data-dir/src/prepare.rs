@@ -41,7 +41,8 @@ impl DataDir {
             message: "failed to list data directory",
             error: error.to_string(),
         })?;
-        let (mut member, mut proxy) = (false, false);
+        let mut member = false;
+        let mut proxy = false;
         for entry in entries {
             match entry.name.as_str() {
                 // This may be a symlink to a directory on another disk.
@@ -159,7 +160,8 @@ mod tests {
     #[test]
     fn member_directory_may_be_a_symlink() {
         let temp = tempfile::tempdir().unwrap();
-        let (root, disk) = (temp.path().join("m1.etcd"), temp.path().join("disk"));
+        let root = temp.path().join("m1.etcd");
+        let disk = temp.path().join("disk");
         std::fs::create_dir_all(&disk).unwrap();
         std::fs::create_dir_all(&root).unwrap();
         std::os::unix::fs::symlink(&disk, root.join("member")).unwrap();

@@ -107,7 +107,8 @@ impl<F: Frontend> Handler for ClientHandler<F> {
                 {
                     return self.handle_mounted(mount, request);
                 }
-                let (endpoints, filter) = (Arc::clone(endpoints), Arc::clone(&self.filter));
+                let endpoints = Arc::clone(endpoints);
+                let filter = Arc::clone(&self.filter);
                 let gateway = self.gateway.clone();
                 Box::pin(async move { endpoints.handle_client(request, &filter, gateway).await })
             }

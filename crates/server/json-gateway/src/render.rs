@@ -211,7 +211,8 @@ impl LengthCounter {
 
     /// Returns the length in bytes. The whole message must have been pushed.
     pub fn finish(self) -> Result<usize, Malformed> {
-        let (omitted, mut text) = (self.renderer.omitted.unwrap_or(0), String::new());
+        let omitted = self.renderer.omitted.unwrap_or(0);
+        let mut text = String::new();
         self.renderer.finish(&mut text)?;
         Ok(self.length + omitted + text.len())
     }
@@ -503,7 +504,8 @@ mod tests {
             let schema = Arc::new(Schema::for_client_api());
             let id = schema.message("etcdserverpb.PutRequest").unwrap();
             let mut counter = LengthCounter::new(Arc::clone(&schema), id);
-            let (mut renderer, mut out) = (Renderer::new(schema, id), String::new());
+            let mut renderer = Renderer::new(schema, id);
+            let mut out = String::new();
             for chunk in put.encode_to_vec().chunks(size) {
                 counter.push(chunk).unwrap();
                 renderer.push(chunk, &mut out).unwrap();

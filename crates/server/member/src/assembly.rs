@@ -214,10 +214,13 @@ impl<'a> Loaded<'a> {
             Wiring,
         ) -> Result<Node, consensus::Error>,
     ) -> Result<(Started, T), StartError> {
-        let (mut parts, raft) = (self.parts, self.raft);
-        let (config, oldest_release) = (parts.config, parts.oldest_release);
+        let mut parts = self.parts;
+        let raft = self.raft;
+        let config = parts.config;
+        let oldest_release = parts.oldest_release;
         let identity = log_start(&parts.state.membership);
-        let (snapshotter, conf_state) = (raft.snapshotter.clone(), raft.start.conf_state.clone());
+        let snapshotter = raft.snapshotter.clone();
+        let conf_state = raft.start.conf_state.clone();
         let snapshots = Snapshots::new(
             config.snapshot_interval(),
             raft.start.snapshot.index,
@@ -233,7 +236,8 @@ impl<'a> Loaded<'a> {
         let mut host = Host::new(&member, &mut machine);
         let assembled = assemble(&mut host);
         host.connect();
-        let (extensions, workers) = (host.extensions, host.workers);
+        let extensions = host.extensions;
+        let workers = host.workers;
         background::start(&member, config);
         apply.install(Applier::new(
             machine,
@@ -265,11 +269,13 @@ impl MemberParts<'_> {
             Wiring,
         ) -> Result<Node, consensus::Error>,
     ) -> Result<(RunningRaft, Arc<ConsensusHooks>, ApplyThread), StartError> {
-        let (settings, env) = (&self.settings, &self.env);
+        let settings = &self.settings;
+        let env = &self.env;
         let signals = Arc::new(Signals::default());
         let hooks = ConsensusHooks::new(Arc::clone(&signals), env.events.clone());
         let (to_applier, apply) = scheduling::apply_thread(settings.raft.shortcuts);
-        let (applied, wal_min_free_bytes) = (raft.start.applied, raft.wal.min_free_bytes());
+        let applied = raft.start.applied;
+        let wal_min_free_bytes = raft.wal.min_free_bytes();
         let wiring = Wiring {
             log: Box::new(WalStore::new(raft.wal, raft.snapshotter)),
             transport: Box::new(RaftTransport(Arc::clone(&env.network))),
@@ -319,7 +325,8 @@ impl MemberParts<'_> {
             env: &self.env,
             epoch,
         });
-        let (env, state) = (self.env, self.state);
+        let env = self.env;
+        let state = self.state;
         let leases = Leases::new(
             state.lessor,
             raft.node,
@@ -402,7 +409,8 @@ fn start_pools(passwords: auth::PasswordPool) -> Result<Pools, StartError> {
 /// Logs the stored cluster version, before Raft can change it. Returns the member's identity.
 fn log_start(membership: &RwLock<Membership>) -> membership::Settings {
     let membership = membership.read();
-    let (id, cluster_id) = (membership.settings().local_id, membership.cluster_id());
+    let id = membership.settings().local_id;
+    let cluster_id = membership.cluster_id();
     match membership.version() {
         None => tracing::info!(
             "local-member-id" = %Hex(id),
@@ -435,7 +443,8 @@ fn speed_up_first_election(config: &Config, node: &Node, is_sole_voter: bool, en
             "election-ticks" = timing.ticks,
             "starting initial election tick advance"
         );
-        let (runtime, network) = (Arc::clone(&env.runtime), Arc::clone(&env.network));
+        let runtime = Arc::clone(&env.runtime);
+        let network = Arc::clone(&env.network);
         let task = timing.fast_forward(node.clone(), runtime, network);
         env.runtime.spawn(Box::pin(task));
     }

@@ -297,7 +297,8 @@ fn wal_of_another_cluster_is_not_bootstrapped_again() {
 #[test]
 fn a_member_killed_before_its_first_commit_replays_the_whole_log() {
     let home = tempfile::tempdir().unwrap();
-    let (first, killed) = (home.path().join("first"), home.path().join("killed"));
+    let first = home.path().join("first");
+    let killed = home.path().join("killed");
     let member = start(&first);
     assert_eq!((member.put("a"), member.put("b")), (2, 3));
     copy(&first, &killed);
@@ -688,7 +689,8 @@ fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
     let home = tempfile::tempdir().unwrap();
     let started = start(home.path());
     let member = &started.running.member;
-    let (id, urls) = (0x77, vec!["http://127.0.0.1:2380".to_owned()]);
+    let id = 0x77;
+    let urls = vec!["http://127.0.0.1:2380".to_owned()];
     run(async {
         let (data, request) = foreign_put(id, "mine");
         let proposed = Proposed::Request(data.clone(), request);
@@ -841,7 +843,8 @@ fn snapshot_waiting_for_commit_does_not_block_requests() {
 fn write_of_a_certificate_user_survives_a_concurrent_auth_enable() {
     let home = tempfile::tempdir().unwrap();
     let started = start(home.path());
-    let (member, caller) = (&started.running.member, &Caller::CommonName("root".into()));
+    let member = &started.running.member;
+    let caller = &Caller::CommonName("root".into());
     let user = pb::AuthUserAddRequest {
         name: "root".into(),
         password: "secret".into(),

@@ -72,7 +72,8 @@ impl Leadership {
     /// Reports to the subscribers that the member has stopped.
     pub fn end(&self) {
         self.current.send_modify(|current| {
-            (current.role, current.leader) = (consensus::Role::Follower, 0);
+            current.role = consensus::Role::Follower;
+            current.leader = 0;
         });
     }
 }
@@ -92,7 +93,8 @@ impl Member {
     }
 
     fn on_new_leader(&self, change: &LeadershipChange) {
-        let (now, leader) = (self.runtime.now(), change.now.leader);
+        let now = self.runtime.now();
+        let leader = change.now.leader;
         let mut times = self.leadership.lock();
         if leader == self.id {
             times.elected = Some(now);

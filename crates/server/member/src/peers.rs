@@ -191,7 +191,8 @@ impl Member {
     /// Returns the connected voter with the longest log that still responds and applies. Ties go to
     /// the one that has been connected the longest, which is etcd's only criterion.
     async fn successor(&self) -> Option<u64> {
-        let (progress, peers) = (self.node().progress().ok()?, self.others());
+        let progress = self.node().progress().ok()?;
+        let peers = self.others();
         let mut voters: Vec<_> = peers
             .iter()
             .filter_map(|peer| {

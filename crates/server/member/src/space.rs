@@ -82,7 +82,8 @@ impl Space {
     pub fn read_disk(&self) {
         let is_short = self.check_disk(0).is_err();
         let mut reading = self.disk_reading.lock();
-        (reading.is_short, reading.is_running) = (is_short, false);
+        reading.is_short = is_short;
+        reading.is_running = false;
     }
 
     /// Fails unless the disk has room for `bytes` more of the copy, and for the log.
@@ -112,7 +113,8 @@ impl Member {
     /// Returns the last reading, and starts the next on its own thread. `statfs` blocks on a hung
     /// mount, which would stop all periodic tasks.
     fn is_disk_short(&self) -> bool {
-        let (now, mut reading) = (self.now(), self.space.disk_reading.lock());
+        let now = self.now();
+        let mut reading = self.space.disk_reading.lock();
         let is_due = |at: Duration| now >= at + DISK_READING_INTERVAL;
         if !reading.is_running && reading.started_at.is_none_or(is_due) {
             let space = Arc::clone(&self.space);

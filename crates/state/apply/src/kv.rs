@@ -114,7 +114,8 @@ pub(crate) fn put(
     deferral: Option<&mut Deferral>,
 ) -> Result<Partial<pb::PutResponse>, api::Error> {
     let mut previous = Partial::from(Vec::new());
-    let (mut value, mut lease) = (put.value, put.lease);
+    let mut value = put.value;
+    let mut lease = put.lease;
     if put.ignore_value || put.ignore_lease {
         let Some(kv) = current(txn, &put.key)? else {
             return Ok(previous.map(|_| pb::PutResponse {
@@ -164,7 +165,8 @@ pub(crate) fn delete_range(
     request: &pb::DeleteRangeRequest,
     deferral: Option<&mut Deferral>,
 ) -> Result<Partial<pb::DeleteRangeResponse>, api::Error> {
-    let (key, end) = (&request.key, &request.range_end);
+    let key = &request.key;
+    let end = &request.range_end;
     let mut previous = Partial::from(Vec::new());
     if request.prev_kv {
         previous = previous_pairs(txn, key, end, deferral)?;

@@ -603,7 +603,8 @@ impl StateMachine {
             }
             Op::ClusterMemberAttrSet(request) => {
                 let attributes = request.member_attributes.unwrap_or_default();
-                let (name, urls) = (&attributes.name, &attributes.client_urls);
+                let name = &attributes.name;
+                let urls = &attributes.client_urls;
                 let set = membership.set_attributes(request.member_id, name, urls, persist);
                 if is_new {
                     set?;

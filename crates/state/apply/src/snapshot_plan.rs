@@ -57,13 +57,15 @@ impl SnapshotPlan {
 
     /// Records that a snapshot at `index` is being written.
     pub fn taken(&mut self, index: u64) {
-        (self.last, self.bytes) = (index, 0);
+        self.last = index;
+        self.bytes = 0;
         self.forced = false;
     }
 
     /// Records that a snapshot from the leader has been stored durably.
     pub fn received(&mut self, index: u64) {
-        (self.last, self.bytes) = (index, 0);
+        self.last = index;
+        self.bytes = 0;
     }
 
     /// Returns whether a snapshot is due, given that all entries up to `applied` are applied.

@@ -107,7 +107,8 @@ fn empty_response(succeeded: bool, operations: usize) -> Partial<pb::TxnResponse
 
 /// Appends the response of an operation.
 fn push(whole: &mut Partial<pb::TxnResponse>, operation: Partial<ResponseOp>) {
-    let (responses, response) = (&mut whole.response.responses, Some(operation.response));
+    let responses = &mut whole.response.responses;
+    let response = Some(operation.response);
     whole.rest.insert(responses.len(), operation.rest);
     responses.push(pb::ResponseOp { response });
 }

@@ -47,7 +47,8 @@ pub(crate) fn strip(mut rest: &[u8]) -> Option<Bytes> {
                 varint(&mut value)?;
                 parents.push((fields, rest, out.len()));
                 out.extend([0; LENGTH_BYTES]);
-                (fields, rest) = (MESSAGES.get(field.type_name())?, value);
+                fields = MESSAGES.get(field.type_name())?;
+                rest = value;
             } else {
                 out.extend_from_slice(value);
             }
@@ -55,7 +56,8 @@ pub(crate) fn strip(mut rest: &[u8]) -> Option<Bytes> {
         let Some((outer_fields, outer_rest, start)) = parents.pop() else {
             return Some(out.into());
         };
-        (fields, rest) = (outer_fields, outer_rest);
+        fields = outer_fields;
+        rest = outer_rest;
         fill_length(&mut out[start..]);
     }
 }
@@ -82,7 +84,8 @@ fn fill_length(delimited: &mut [u8]) {
 /// Takes the encoded value that follows `key`. Like etcd up to 3.6, it ignores the field numbers in
 /// a group.
 fn take_value<'a>(mut key: u64, rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (start, mut open_groups) = (*rest, 0_usize);
+    let start = *rest;
+    let mut open_groups = 0_usize;
     loop {
         match WireType::try_from(key & 7).ok()? {
             WireType::Varint => _ = varint(rest)?,

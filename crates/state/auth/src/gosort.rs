@@ -86,7 +86,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
             }
             let middle;
             (middle, was_partitioned) = self.partition(start, end, pivot);
-            let (left, right) = (middle - start, end - middle);
+            let left = middle - start;
+            let right = end - middle;
             balanced = left.min(right) >= length / 8;
             // Recurse into the shorter side, so that the depth stays logarithmic.
             if left < right {
@@ -234,7 +235,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
     fn partition(&mut self, start: usize, end: usize, pivot: usize) -> (usize, bool) {
         self.swap(start, pivot);
         // `low..high` holds the elements not yet examined.
-        let (mut low, mut high) = (start + 1, end);
+        let mut low = start + 1;
+        let mut high = end;
         let mut moved = false;
         loop {
             while low < high && self.less(low, start) {
@@ -259,7 +261,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
     /// Returns the index of the first greater element.
     fn partition_equal(&mut self, start: usize, end: usize, pivot: usize) -> usize {
         self.swap(start, pivot);
-        let (mut low, mut high) = (start + 1, end);
+        let mut low = start + 1;
+        let mut high = end;
         loop {
             while low < high && !self.less(start, low) {
                 low += 1;

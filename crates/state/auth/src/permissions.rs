@@ -324,7 +324,8 @@ impl Permissions {
         caller: Caller<'_>,
         request: &pb::DeleteRangeRequest,
     ) -> Result<(), api::Error> {
-        let (key, range_end) = (&request.key, &request.range_end);
+        let key = &request.key;
+        let range_end = &request.range_end;
         self.is_delete_range_permitted(caller, key, range_end)?;
         if request.prev_kv {
             self.is_range_permitted(caller, key, range_end)?;

@@ -187,7 +187,8 @@ fn insert_permission(permissions: &mut Vec<Permission>, new: Permission) {
 /// Returns the index of the first permission whose key is not less than `key`. The probe order must
 /// match etcd's binary search, because lists written by old releases may be unsorted.
 fn lower_bound(permissions: &[Permission], key: &[u8]) -> usize {
-    let (mut low, mut high) = (0, permissions.len());
+    let mut low = 0;
+    let mut high = permissions.len();
     while low < high {
         let middle = low.midpoint(high);
         if permissions[middle].key.as_ref() < key {

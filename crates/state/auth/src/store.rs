@@ -98,7 +98,9 @@ impl AuthStore {
     pub fn recover(&mut self, source: &impl Source) -> Result<(), RecoverError> {
         let (enabled, revision, users, roles) = load(source)?;
         let old = std::mem::replace(&mut self.users, users);
-        (self.enabled, self.revision, self.roles) = (enabled, revision, roles);
+        self.enabled = enabled;
+        self.revision = revision;
+        self.roles = roles;
         for (name, user) in &old {
             if self
                 .users
@@ -213,9 +215,10 @@ impl AuthStore {
             let provider = self.view.provider();
             provider.assign(&request.simple_token, index, &username, entry.now)
         };
-        let (mut index, mut other) = (entry.previous_index, entry.previous_index + 1);
+        let mut index = entry.previous_index;
+        let mut other = entry.previous_index + 1;
         if self.rules.tokens_have_own_index() {
-            (index, other) = (other, index);
+            std::mem::swap(&mut index, &mut other);
         }
         if self.rules.accepts_both_token_forms() {
             assign(other);

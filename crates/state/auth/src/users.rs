@@ -32,7 +32,8 @@ impl AuthStore {
             ..Default::default()
         };
         if !options.no_password {
-            let (plain, hashed) = (&request.password, &request.hashed_password);
+            let plain = &request.password;
+            let hashed = &request.hashed_password;
             user.password = self.stored_password(plain, hashed, &request.name, entry)?;
         }
         tracing::info!("user-name" = request.name, "added a user");
@@ -76,7 +77,8 @@ impl AuthStore {
             ..user.clone()
         };
         if !no_password(&user) {
-            let (plain, hashed) = (&request.password, &request.hashed_password);
+            let plain = &request.password;
+            let hashed = &request.hashed_password;
             user.password = self.stored_password(plain, hashed, &request.name, entry)?;
         }
         tracing::info!(

@@ -458,7 +458,8 @@ fn sorted(keys: HashSet<Bytes>) -> Vec<Bytes> {
         pairs.take_while(|(a, b)| a == b).count()
     });
     let head = |key: &Bytes| {
-        let (mut head, rest) = ([0; 16], &key[prefix..]);
+        let mut head = [0; 16];
+        let rest = &key[prefix..];
         let length = rest.len().min(head.len());
         head[..length].copy_from_slice(&rest[..length]);
         u128::from_be_bytes(head)

@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn job_finishes_when_all_members_run_the_target() {
-        let (a, b) = (Version::new(3, 6, 9), Version::new(3, 7, 1));
+        let a = Version::new(3, 6, 9);
+        let b = Version::new(3, 7, 1);
         assert!(downgrade_finished(V36, [Some(a), Some(V36)]));
         assert!(!downgrade_finished(V36, [Some(a), Some(b)]));
         assert!(!downgrade_finished(V36, [Some(a), None]));

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn order_of_urls_and_members_does_not_matter() {
-        let (a, b) = ("http://a:1".to_owned(), "http://b:2".to_owned());
+        let a = "http://a:1".to_owned();
+        let b = "http://b:2".to_owned();
         let forward = member_id(&[a.clone(), b.clone()], "t", Some(5));
         assert_eq!(forward, member_id(&[b, a], "t", Some(5)));
         assert_eq!(cluster_id(&[1, 2, 3]), cluster_id(&[3, 1, 2]));

@@ -84,7 +84,8 @@ impl LegacyRequest {
         let request =
             BareRequest::decode(data).map_err(|e| FatalError::BadContext(e.to_string()))?;
         let text = String::from_utf8_lossy;
-        let (method, path) = (text(&request.method), text(&request.path));
+        let method = text(&request.method);
+        let path = text(&request.path);
         let parsed = Self::interpret(&method, &path, &text(&request.val))?;
         Ok((request.id, parsed))
     }

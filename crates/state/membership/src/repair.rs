@@ -166,7 +166,8 @@ impl Evidence<'_> {
         review: &mut Review,
     ) {
         let stored = self.stored.members.member(id);
-        let (from, to) = (stored.map(role), logged.map(role));
+        let from = stored.map(role);
+        let to = logged.map(role);
         // Missing entries can add and remove members, but no entry turns a voter into a learner.
         if !self.is_complete() && (from, to) != (Some(Role::Learner), Some(Role::Voter)) {
             return;
@@ -234,7 +235,8 @@ impl Evidence<'_> {
     /// Returns the membership at `end` according to the snapshot and the log, and whether a conf
     /// change after the snapshot was accepted. Returns `None` if they do not determine it.
     fn replay(&self) -> Option<(Membership, bool)> {
-        let (snapshot, database) = (self.snapshot, &self.stored.members);
+        let snapshot = self.snapshot;
+        let database = &self.stored.members;
         if snapshot.index > 0 && snapshot.conf_state.voters.is_empty() {
             return None;
         }
@@ -262,7 +264,8 @@ impl Evidence<'_> {
     /// the snapshot has. An earlier Stele release deleted such records when it replayed the log
     /// under the wrong learner limit.
     fn lost_voters(&self) -> Vec<Member> {
-        let (log, end) = (self.log, self.end);
+        let log = self.log;
+        let end = self.end;
         if !log.additions(end).any(|member| member.is_learner) {
             return Vec::new();
         }

@@ -77,7 +77,8 @@ impl Files {
     }
 
     fn publish(&mut self, id: u64) {
-        let (name, urls) = (format!("m{id}"), ["http://c:1".to_owned()]);
+        let name = format!("m{id}");
+        let urls = ["http://c:1".to_owned()];
         let members = &mut self.stored.members;
         if members.member(id).is_some() {
             members

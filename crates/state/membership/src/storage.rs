@@ -111,7 +111,8 @@ pub fn plan_storage_migration(
     server: Version,
     wal: Option<Version>,
 ) -> Result<Vec<MetaChange>, StorageVersionError> {
-    let (from, to) = (from.cluster(), to.cluster());
+    let from = from.cluster();
+    let to = to.cluster();
     if from.major != to.major {
         return Err(StorageVersionError::MajorChange);
     }

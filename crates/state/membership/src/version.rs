@@ -54,7 +54,8 @@ impl Version {
     const fn parse_release(text: &str) -> Self {
         let text = text.as_bytes();
         let mut parts = [0_u32; 3];
-        let (mut part, mut at) = (0, 0);
+        let mut part = 0;
+        let mut at = 0;
         while at < text.len() {
             if text[at] == b'.' {
                 part += 1;

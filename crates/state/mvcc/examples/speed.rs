@@ -119,10 +119,8 @@ fn main() {
     let mut arguments = std::env::args()
         .skip(1)
         .filter_map(|argument| argument.parse::<usize>().ok());
-    let (keys, size) = (
-        arguments.next().unwrap_or(300_000),
-        arguments.next().unwrap_or(512),
-    );
+    let keys = arguments.next().unwrap_or(300_000);
+    let size = arguments.next().unwrap_or(512);
     let dir = tempfile::tempdir().unwrap();
     let value = vec![b'v'; size];
     {

@@ -120,7 +120,8 @@ impl KeyRanges {
             }
         })?;
         if let Some(prefix) = child_prefix(&child.name, length) {
-            let (name, end) = (Bytes::copy_from_slice(prefix), prefix_end(prefix));
+            let name = Bytes::copy_from_slice(prefix);
+            let end = prefix_end(prefix);
             let usage = self.usage(
                 tree,
                 Span {
@@ -181,7 +182,8 @@ impl Browser<'_> {
     /// Returns what all keys store now, and what they would after a compaction at `revision`. This
     /// visits the whole index.
     pub fn usage_around_compaction(self, revision: i64) -> [Usage; 2] {
-        let (mut total, mut freed) = (Usage::default(), Usage::default());
+        let mut total = Usage::default();
+        let mut freed = Usage::default();
         let mut next = Some(Box::<[u8]>::default());
         while let Some(start) = next.take() {
             let span = Span {
@@ -210,7 +212,8 @@ impl Browser<'_> {
     ///
     /// Children whose keys are all deleted but not yet compacted are included.
     pub fn children(self, visible: &KeyRanges, prefix: &[u8], from: &[u8], limit: usize) -> Page {
-        let (tree, end) = (self.0.read_rebuilt().tree.clone(), prefix_end(prefix));
+        let tree = self.0.read_rebuilt().tree.clone();
+        let end = prefix_end(prefix);
         let all = Span {
             start: prefix.max(LOWEST_KEY),
             end: end.as_deref(),
@@ -219,7 +222,8 @@ impl Browser<'_> {
             total: visible.usage(&tree, all),
             ..Page::default()
         };
-        let (mut cursor, mut bytes) = (Some(from.max(all.start).to_vec()), 0);
+        let mut cursor = Some(from.max(all.start).to_vec());
+        let mut bytes = 0;
         while let Some(start) = cursor.take()
             && let Some(child) = visible.first_child(
                 &tree,
@@ -256,7 +260,8 @@ impl Browser<'_> {
         from: &[u8],
         limit: usize,
     ) -> Page {
-        let (finder, end) = (Finder::new(text), prefix_end(prefix));
+        let finder = Finder::new(text);
+        let end = prefix_end(prefix);
         let all = Span {
             start: prefix.max(LOWEST_KEY),
             end: end.as_deref(),
@@ -266,7 +271,8 @@ impl Browser<'_> {
             total: visible.usage(&tree(), all),
             ..Page::default()
         };
-        let (mut cost, mut bytes) = (0, 0);
+        let mut cost = 0;
+        let mut bytes = 0;
         for part in visible.within(Span {
             start: from.max(all.start),
             ..all
@@ -302,8 +308,9 @@ impl Browser<'_> {
     /// may precede the compacted revision; its value is readable at that revision.
     pub fn key_history(self, key: &[u8], before: i64, limit: usize) -> Vec<Change> {
         let state = self.0.read_rebuilt();
-        let (entry, last, compacted) =
-            (state.tree.get(key).cloned(), state.current, state.compacted);
+        let entry = state.tree.get(key).cloned();
+        let last = state.current;
+        let compacted = state.compacted;
         drop(state);
         let mut changes = std::collections::VecDeque::<Change>::new();
         for (stamp, is_deletion) in entry.iter().flat_map(Entry::changes) {

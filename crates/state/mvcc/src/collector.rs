@@ -118,7 +118,8 @@ impl<'c> Collector<'c> {
     /// Returns the result without its revision and count, or `None` if the read must be repeated
     /// without deferral. The caller must keep the query's revision from being compacted meanwhile.
     pub fn finish(mut self, values: &ValueSource) -> Result<Option<RangeResult>, Error> {
-        let (store, query) = (self.store, self.query);
+        let store = self.store;
+        let query = self.query;
         let mut source = self.first_deferred.take().map(Source::Scan);
         if !query.options.is_streamed() {
             self.sort(values)?;

@@ -47,7 +47,8 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub fn new(config: &Config) -> Self {
-        let (limit, sleep) = (config.compaction_batch_limit, config.compaction_sleep);
+        let limit = config.compaction_batch_limit;
+        let sleep = config.compaction_sleep;
         Self {
             limit: limit.unwrap_or(DEFAULT_BATCH_RECORDS).max(1),
             max_rewritten: REWRITTEN_BYTES,
@@ -110,7 +111,8 @@ mod tests {
     /// full batches and the milliseconds of sleep.
     fn pace(config: &Config, bytes: usize, nth: usize) -> (usize, u128) {
         let mut batch = Batch::new(config);
-        let (mut batches, mut slept) = (0, Duration::ZERO);
+        let mut batches = 0;
+        let mut slept = Duration::ZERO;
         for record in 1..=100_000 {
             if record % nth == 0 {
                 batch.deleted(true);

@@ -79,7 +79,8 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         observer.compacted(took);
     }
     if job.keep_hash {
-        let (revision, compact_revision) = (job.revision, job.previous);
+        let revision = job.revision;
+        let compact_revision = job.previous;
         store.recent_hashes.push(CompactionHash {
             hash,
             revision,

@@ -198,8 +198,10 @@ impl Deleter<'_> {
 
     /// Reads records from one view, until the batch is full.
     fn read_records(&mut self, scan: &mut Scan<'_>, start: &[u8]) -> Result<(), Error> {
-        let (view, end) = (self.view(), self.end());
-        let (mut bytes, mut result) = (0, Ok(()));
+        let view = self.view();
+        let end = self.end();
+        let mut bytes = 0;
+        let mut result = Ok(());
         view.for_each(Bucket::Key, start, Some(&end), &mut |key, value| {
             if self.batch.is_full() || bytes >= MAX_BYTES_PER_VIEW {
                 scan.next = Some(key.to_vec());

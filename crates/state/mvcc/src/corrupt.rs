@@ -250,7 +250,8 @@ impl Corruption<'_> {
     /// is being replaced.
     pub fn review(self) -> Result<CorruptList, Error> {
         let epoch = self.0.read().epoch;
-        let (mut records, mut suspects) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut suspects = BTreeSet::new();
         for (position, slot) in &*self.0.corrupt.lock() {
             match &slot.confirmed {
                 Some(record) => records.push(record.clone()),

@@ -138,7 +138,8 @@ mod tests {
 
     /// Returns the number of leaves that three interleaved lists of the same range scan.
     fn leaves_for_lists(keys: u32) -> usize {
-        let (index, cache) = (index(keys), CountCache::default());
+        let index = index(keys);
+        let cache = CountCache::default();
         let mut leaves = 0;
         for page in 0..keys / 500 {
             for first in [page * 500, page * 300, page * 100] {
@@ -159,7 +160,8 @@ mod tests {
     #[test]
     fn the_cost_of_paging_backwards_is_linear() {
         let leaves_for_list = |keys: u32| {
-            let (index, cache) = (index(keys), CountCache::default());
+            let index = index(keys);
+            let cache = CountCache::default();
             let mut leaves = cache.count(&index, 0, from(b""), 2).leaves;
             for left in (500..keys).step_by(500).rev() {
                 let end = left.to_be_bytes();
@@ -179,7 +181,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn cached_counts_are_exact(spans in proptest::collection::vec((0..5_u32, 0..7_u32), 0..30)) {
-            let (index, cache) = (index(1500), CountCache::default());
+            let index = index(1500);
+            let cache = CountCache::default();
             for (start, end) in spans {
                 let keys = [start, end].map(|key| (key * 300).to_be_bytes());
                 let span = Span { start: &keys[0], end: (end > 0).then_some(&keys[1]) };
@@ -197,7 +200,8 @@ mod tests {
 
     #[test]
     fn the_cache_is_bounded() {
-        let (index, cache) = (index(1000), CountCache::default());
+        let index = index(1000);
+        let cache = CountCache::default();
         cache.count(&index, 0, from(&[0; MAX_KEY_BYTES + 1]), 2);
         assert!(cache.0.lock().is_empty());
         for epoch in 0..2 * MAX_ENTRIES as u64 {

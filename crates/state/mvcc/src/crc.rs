@@ -12,7 +12,8 @@ const ONE: u32 = 1 << 31;
 /// `POWERS[i][digit]` is x^(8n) for n = `digit` × 256^`i`.
 static POWERS: [[u32; 256]; 4] = {
     let mut powers = [[ONE; 256]; 4];
-    let (mut base, mut i) = (ONE >> 8, 0);
+    let mut base = ONE >> 8;
+    let mut i = 0;
     while i < 4 {
         let mut digit = 1;
         while digit < 256 {
@@ -27,7 +28,8 @@ static POWERS: [[u32; 256]; 4] = {
 
 /// Returns the product of two polynomials, modulo [`POLYNOMIAL`].
 const fn multiply(a: u32, mut b: u32) -> u32 {
-    let (mut product, mut degree) = (0, 0);
+    let mut product = 0;
+    let mut degree = 0;
     while degree < 32 {
         product ^= b * ((a >> (31 - degree)) & 1);
         b = (b >> 1) ^ (POLYNOMIAL * (b & 1));

@@ -87,7 +87,8 @@ impl Order {
     }
 
     fn update_key(&mut self, entry: &Entry, at: i64) {
-        let (key, bytes) = (entry.key(), cost(entry.key()));
+        let key = entry.key();
+        let bytes = cost(entry.key());
         let [old, new] = [self.at, at].map(|at| entry.at(at).map(|meta| meta.create));
         if old == new && old.is_some() {
             return;
@@ -224,7 +225,8 @@ impl CreateOrders {
         let select =
             |order: &Order| Some(index.leaves_of(order.select(at, options, len)?.into_iter()));
         // A compaction removes the changes that an update would need.
-        let (range, compacted) = (bounds(span), store.compact_revision());
+        let range = bounds(span);
+        let compacted = store.compact_revision();
         let mut orders = self.0.lock();
         let mut cached = orders.take(&range);
         let is_usable = |order: &mut Order| {
@@ -262,7 +264,8 @@ mod tests {
 
     /// Puts a missing key, and deletes or updates an existing one.
     fn change(index: &mut Tree, key: u32, revision: Revision, is_delete: bool) {
-        let (key, stamp) = (key.to_be_bytes(), Stamp::new(revision, 0));
+        let key = key.to_be_bytes();
+        let stamp = Stamp::new(revision, 0);
         index.upsert(&key, &mut |entry| match entry {
             None => Some(Entry::new(&key, stamp)),
             Some(entry) => {
@@ -352,7 +355,8 @@ mod tests {
                 prop_assert!(order.update(index, ALL, at));
                 let options = options(is_descending, min, max);
                 if let Some(keys) = order.select(at, &options, 2) {
-                    let (few, all) = (index.leaves_of(keys.into_iter()), index.leaves(ALL, usize::MAX));
+                    let few = index.leaves_of(keys.into_iter());
+                    let all = index.leaves(ALL, usize::MAX);
                     prop_assert_eq!(shortlisted(&few, at, &options), shortlisted(&all, at, &options));
                 } else {
                     prop_assert!(at < order.at);

@@ -145,7 +145,8 @@ impl Source {
     /// Returns the source for `rest`, the rows of a sorted result after the first `skip`. Listing
     /// them is postponed if memory is short.
     pub fn sorted(options: &RangeOptions, skip: usize, rest: &[Row], pool: &InFlight) -> Self {
-        let (usage, bytes) = (pool.usage(), Extent::of(rest).list_bytes(options.keys_only));
+        let usage = pool.usage();
+        let bytes = Extent::of(rest).list_bytes(options.keys_only);
         if bytes > SMALL_BATCH_BYTES && usage.used + bytes > usage.limit / 2 {
             return Self::Unsorted { skip };
         }
@@ -219,9 +220,11 @@ impl DeferredRange {
             reads: Arc::clone(&reads),
             cursor: Mutex::default(),
         });
-        let (oldest, holder) = (query.at.last_complete(), Arc::downgrade(&range));
+        let oldest = query.at.last_complete();
+        let holder = Arc::downgrade(&range);
         let mut cursor = range.cursor.lock();
-        (cursor.source, cursor.left) = (source, extent);
+        cursor.source = source;
+        cursor.left = extent;
         cursor.hold = Some(store.pins.hold(oldest, query.epoch, reads, holder));
         drop(cursor);
         Self(range)
@@ -286,7 +289,8 @@ impl DeferredRange {
         match pairs.zip(cursor.left.bytes.checked_sub(read.bytes)) {
             Some((0, 0)) => *cursor = Cursor::default(),
             Some((pairs @ 1.., bytes)) => {
-                (cursor.left.pairs, cursor.left.bytes) = (pairs, bytes);
+                cursor.left.pairs = pairs;
+                cursor.left.bytes = bytes;
                 match &mut cursor.source {
                     Source::Listed(list) if !rows.is_empty() => list.position += rows.len(),
                     source => *source = next.map_or(Source::Closed, Source::Scan),
@@ -350,7 +354,8 @@ impl Range {
         start: &[u8],
         mut visit: impl FnMut(&[u8], KeyMeta, &dyn Fn() -> Row) -> ControlFlow<()>,
     ) -> Result<Option<Box<[u8]>>, Error> {
-        let (span, from_index) = (self.query(start).span, self.options.needs_no_records());
+        let span = self.query(start).span;
+        let from_index = self.options.needs_no_records();
         let leaves = self.leaves(store, span)?;
         let end = leaves.next.as_deref().or(span.end);
         let saved = superseded::states_at(&cursor.superseded, Span { start, end }, self.at);
@@ -391,7 +396,8 @@ impl Range {
         max: usize,
         max_bytes: usize,
     ) -> Result<(Vec<Row>, Option<Box<[u8]>>), Error> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let next = self.step(store, cursor, start, |_, meta, row| {
             if rows.len() == max || bytes >= max_bytes {
                 return ControlFlow::Break(());
@@ -416,7 +422,8 @@ impl Range {
         if cursor.superseded.is_empty() {
             store.scan(&mut collector, None).ok_or(Error::Closed)?;
         } else {
-            let (mut next, mut flow) = (Some(self.start.clone()), ControlFlow::Continue(()));
+            let mut next = Some(self.start.clone());
+            let mut flow = ControlFlow::Continue(());
             while let Some(start) = next.take().filter(|_| flow.is_continue()) {
                 next = self.step(store, cursor, &start, |key, meta, row| {
                     flow = collector.add(key, meta, row);
@@ -439,8 +446,9 @@ impl Range {
         };
         let list = match &cursor.source {
             Source::Scan(start) => {
-                let (mut list, mut next, mut left) =
-                    (new_list(), Some(start.clone()), cursor.left.pairs);
+                let mut list = new_list();
+                let mut next = Some(start.clone());
+                let mut left = cursor.left.pairs;
                 while let Some(start) = next.take().filter(|_| left > 0) {
                     let rows;
                     (rows, next) = self.scan_batch(store, cursor, &start, left, BATCH_BYTES)?;

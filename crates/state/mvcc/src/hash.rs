@@ -213,7 +213,9 @@ impl Hashes<'_> {
     fn try_hash(self, revision: i64) -> Result<Option<HashKv>, Error> {
         let state = self.0.read();
         let at = state.resolve(revision)?;
-        let (compacted, current, epoch) = (state.compacted, state.current, state.epoch);
+        let compacted = state.compacted;
+        let current = state.current;
+        let epoch = state.epoch;
         let values = state.values();
         // The first pin keeps later compactions from deleting records until the view is taken. The
         // second keeps compactions above `at` from changing the index until the keep set is built.

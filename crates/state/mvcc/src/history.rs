@@ -87,7 +87,8 @@ fn event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Event, Err
     if tombstone {
         let key = record::parse(value)?.key;
         let pair = record::encode_delete(key, revision.main);
-        let (key, kv) = (pair.key, pair.kv);
+        let key = pair.key;
+        let kv = pair.kv;
         return Ok(Event {
             kind: EventKind::Delete,
             key,
@@ -152,7 +153,9 @@ impl History<'_> {
         max_bytes: usize,
     ) -> Result<Option<EventBatch>, Error> {
         let state = self.0.read();
-        let (current, values, epoch) = (state.current, state.values(), state.epoch);
+        let current = state.current;
+        let values = state.values();
+        let epoch = state.epoch;
         let from = from.max(1);
         if state.is_rebuilding {
             return Err(Error::Rebuilding);

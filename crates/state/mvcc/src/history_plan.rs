@@ -21,7 +21,8 @@ pub(crate) struct Changed<'r>(Vec<(KeyRange<&'r [u8]>, Leaves)>);
 impl<'r> Changed<'r> {
     /// Takes the leaves that have changed from revision `from` on, unless there are too many.
     pub fn since(tree: &Tree, ranges: &[KeyRange<&'r [u8]>], from: i64) -> Option<Self> {
-        let (mut left, mut all) = (MAX_LEAVES, Vec::new());
+        let mut left = MAX_LEAVES;
+        let mut all = Vec::new();
         for range in ranges {
             let leaves = with_span(*range, |it| tree.leaves_changed_after(it, from - 1, left))?;
             left = left.checked_sub(leaves.len().max(1))?;

@@ -29,7 +29,8 @@ pub(crate) fn each_record<'v>(
     should_continue: ShouldContinue<'_>,
     visit: &mut RecordVisitor<'v, '_>,
 ) -> Result<(), Error> {
-    let (mut result, mut mapped) = (Ok(()), 0);
+    let mut result = Ok(());
+    let mut mapped = 0;
     view.for_each(Bucket::Key, start, None, &mut |key, value| {
         mapped += value.len();
         if mapped >= MAX_MAPPED_BYTES {
@@ -162,7 +163,8 @@ impl Verifier<'_> {
         epoch: u64,
         should_continue: ShouldContinue<'_>,
     ) -> Result<bool, Error> {
-        let (mut scanned, mut last) = (0_u64, Revision::default());
+        let mut scanned = 0_u64;
+        let mut last = Revision::default();
         let mut is_readable = true;
         each_record(image, b"", should_continue, &mut |key, value| {
             let Ok((revision, _)) = Revision::parse(key) else {

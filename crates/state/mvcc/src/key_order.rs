@@ -38,7 +38,8 @@ pub(crate) fn sorted<'k>(count: u32, key: impl Fn(u32) -> &'k [u8]) -> Vec<u32> 
     // of a recursion would depend on the keys.
     let mut groups = vec![(0..order.len(), 0)];
     while let Some((range, depth)) = groups.pop() {
-        let (mut start, group) = (range.start, &mut order[range]);
+        let mut start = range.start;
+        let group = &mut order[range];
         if group.len() <= MAX_SMALL_GROUP {
             group.sort_unstable_by_key(|(_, number)| &key(*number)[depth..]);
             continue;

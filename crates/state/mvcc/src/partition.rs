@@ -226,9 +226,12 @@ impl Partition {
             .into_iter()
             .map(locate)
             .filter_map(|(block, i)| blocks[block][i].take());
-        let (mut leases, mut revisions, mut live_digest) = (Vec::new(), 0, 0);
+        let mut leases = Vec::new();
+        let mut revisions = 0;
+        let mut live_digest = 0;
         let leaves = LeafRun::new(keys.map(|key| {
-            let (lease, entry) = (key.lease, key.into_entry());
+            let lease = key.lease;
+            let entry = key.into_entry();
             if lease != 0 && entry.is_live() {
                 leases.push((lease, Bytes::copy_from_slice(entry.key())));
             }

@@ -174,7 +174,8 @@ impl Hold {
         rows: &mut [Row],
         pairs: usize,
     ) -> Result<Vec<usize>, Error> {
-        let (holding, epoch) = (self.0.holding.lock(), self.0.epoch);
+        let holding = self.0.holding.lock();
+        let epoch = self.0.epoch;
         let values = holding.values(store, epoch)?;
         let loaded = rows::load(store, epoch, &values, rows, pairs);
         let loaded = store.unless_replaced(loaded, &values, epoch)?;
@@ -319,7 +320,8 @@ impl Pins {
 
     /// Returns the holds of the current index that need a revision below `revision`.
     fn below(&self, store: &Store, revision: i64) -> Vec<Arc<Slot>> {
-        let (mut slots, epoch) = (self.holds.all(), store.read().epoch);
+        let mut slots = self.holds.all();
+        let epoch = store.read().epoch;
         slots.retain(|slot| slot.oldest < revision && slot.epoch == epoch);
         slots
     }
@@ -331,7 +333,8 @@ impl Pins {
             return;
         }
         let state = store.read();
-        let (values, backend) = (state.values(), Arc::clone(&state.backend));
+        let values = state.values();
+        let backend = Arc::clone(&state.backend);
         drop(state);
         // Such a view does not count as a long read, so it postpones no defragmentation.
         let view = values.view_until(Revision::end_of(i64::MAX));

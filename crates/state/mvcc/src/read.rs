@@ -103,7 +103,9 @@ impl Store {
         let mut rows = [Row::new(entry, meta, false)];
         // A cached value needs neither a pin nor the backend.
         if rows[0].kv.is_none() {
-            let (epoch, values, _pin) = (state.epoch, state.values(), self.pins.pin(at));
+            let epoch = state.epoch;
+            let values = state.values();
+            let _pin = self.pins.pin(at);
             drop(state);
             let loaded = self.load(epoch, &values, &mut rows);
             if self.unless_replaced(loaded, &values, epoch)?.is_none() {
@@ -188,7 +190,8 @@ impl Store {
             options,
         } = collector.query();
         let shortlist = Shortlist::new(options, || 0);
-        let (mut next, mut max) = (None::<Box<[u8]>>, FIRST_STEP_LEAVES);
+        let mut next = None::<Box<[u8]>>;
+        let mut max = FIRST_STEP_LEAVES;
         loop {
             let start = next.as_deref().unwrap_or(span.start);
             let span = Span { start, ..span };
@@ -207,7 +210,8 @@ impl Store {
             if flow.is_break() || leaves.next.is_none() {
                 return Some(());
             }
-            (next, max) = (leaves.next, next_step_leaves(max));
+            next = leaves.next;
+            max = next_step_leaves(max);
         }
     }
 
@@ -304,7 +308,8 @@ impl Store {
                 end: span.end,
             };
             let state = self.read();
-            let (index, epoch) = (state.tree.clone(), state.epoch);
+            let index = state.tree.clone();
+            let epoch = state.epoch;
             drop(state);
             let by_create = || self.orders.leaves(self, &index, epoch, span, at, shortlist);
             let few = (max == FIRST_STEP_LEAVES).then(by_create).flatten();

@@ -129,7 +129,8 @@ pub fn parse(record: &[u8]) -> Result<Parsed<'_>, Error> {
 
 /// Like [`parse`], but also returns the value.
 pub(crate) fn parse_with_value(mut rest: &[u8]) -> Result<(Parsed<'_>, &[u8]), Error> {
-    let (mut parsed, mut value) = (Parsed::default(), &rest[..0]);
+    let mut parsed = Parsed::default();
+    let mut value = &rest[..0];
     while !rest.is_empty() {
         let tag = varint(&mut rest)?;
         match (tag >> 3, tag & 7) {

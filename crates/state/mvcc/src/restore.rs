@@ -215,7 +215,8 @@ fn read_chunk<'v>(
         {
             return Ok(());
         }
-        let (checksum, parsed) = (crc32c::crc32c(value), record::parse(value)?);
+        let checksum = crc32c::crc32c(value);
+        let parsed = record::parse(value)?;
         partitioned.add(partitioner, key, checksum, value.len(), parsed)
     })?;
     Ok(partitioned)

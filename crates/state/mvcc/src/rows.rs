@@ -208,7 +208,8 @@ fn is_scattered(rows: &[Row], chosen: &[usize]) -> bool {
     let mut revisions: Vec<_> = chosen.iter().map(|i| rows[*i].meta.modified).collect();
     revisions.sort_unstable();
     let gaps = revisions.windows(2).filter(|pair| {
-        let (a, b) = (pair[0], pair[1]);
+        let a = pair[0];
+        let b = pair[1];
         let before = if a.main == b.main { a.sub } else { 0 };
         b.main
             .saturating_sub(a.main)
@@ -278,7 +279,8 @@ fn sorted_by_value(
     rows: &[Row],
     options: &RangeOptions,
 ) -> Result<Vec<Row>, Error> {
-    let (view, mut order) = (view_for(values, rows), Vec::with_capacity(rows.len()));
+    let view = view_for(values, rows);
+    let mut order = Vec::with_capacity(rows.len());
     each_stored(store, epoch, view.as_ref(), rows, |row, stored| {
         order.push((record::parse_with_value(stored)?.1, row));
         Ok(())
@@ -294,7 +296,8 @@ pub(crate) fn with_leases_only(
     values: &ValueSource,
     rows: &[Row],
 ) -> Result<Vec<Row>, Error> {
-    let (view, mut finished) = (view_for(values, rows), Vec::with_capacity(rows.len()));
+    let view = view_for(values, rows);
+    let mut finished = Vec::with_capacity(rows.len());
     each_stored(store, epoch, view.as_ref(), rows, |row, stored| {
         let record::Parsed { key, lease, .. } = record::parse(stored)?;
         finished.push(Row {

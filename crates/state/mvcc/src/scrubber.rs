@@ -60,7 +60,9 @@ impl Scrubber {
 
     /// Begins a new pass if the last one is complete or the database has been replaced.
     fn begin(&mut self, state: &State, finished: i64) {
-        let (epoch, compacted, current) = (state.epoch, state.compacted, state.current);
+        let epoch = state.epoch;
+        let compacted = state.compacted;
+        let current = state.current;
         if !self.pass.next.is_empty() && self.pass.epoch == epoch {
             return;
         }
@@ -100,7 +102,8 @@ impl Verifier<'_> {
             return Ok(false);
         }
         scrubber.begin(&state, finished);
-        let (backend, records) = (state.backend.clone(), state.revisions);
+        let backend = state.backend.clone();
+        let records = state.revisions;
         drop(state);
         let pass = &mut scrubber.pass;
         if pass.next.is_empty() {
@@ -137,7 +140,8 @@ impl Verifier<'_> {
         let pass = &mut scrubber.pass;
         let start = std::mem::take(&mut pass.next);
         let mut scan = ScanState::default();
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         let mut last = start.clone();
         let read = each_record(view, &start, &|_| should_continue(), &mut |key, value| {
             if records == MAX_RECORDS_PER_STEP || bytes >= MAX_BYTES_PER_STEP {

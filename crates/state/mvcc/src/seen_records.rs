@@ -39,7 +39,8 @@ impl SeenRecords {
     fn locate(&self, position: &[u8], checksum: u32) -> Option<(usize, u64)> {
         let mut hasher = DefaultHasher::new();
         (self.seed, position, checksum).hash(&mut hasher);
-        let (mut hash, mut bits) = (hasher.finish(), 0);
+        let mut hash = hasher.finish();
+        let mut bits = 0;
         for _ in 0..BITS_PER_RECORD {
             bits |= 1 << (hash % 64);
             hash /= 64;

@@ -267,7 +267,8 @@ impl State {
     /// Moves the CLOCK hand over one leaf, and passes the values unused since its last visit to
     /// `on_evict`. Returns the number of live keys in the leaf.
     pub fn move_hand(&mut self, on_evict: &mut dyn FnMut(RawKv)) -> usize {
-        let (cache, mut keys) = (&mut self.cache, 0);
+        let cache = &mut self.cache;
+        let mut keys = 0;
         let hand = std::mem::take(&mut cache.hand);
         let next = self.tree.visit_leaf(&hand, &mut |entry| {
             keys += usize::from(entry.is_live());

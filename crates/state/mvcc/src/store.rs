@@ -294,7 +294,8 @@ impl Store {
     /// Fails like [`Store::range_deferring`].
     pub fn locate(&self, keys: &[&[u8]], revision: i64) -> Result<Vec<Option<Location>>, Error> {
         let state = self.read();
-        let (at, index) = (state.resolve(revision)?, state.tree.clone());
+        let at = state.resolve(revision)?;
+        let index = state.tree.clone();
         drop(state);
         let mut finger = Finger::new(&index);
         let locate = |key: &&[u8]| {

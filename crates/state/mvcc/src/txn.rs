@@ -110,7 +110,8 @@ impl<'a> WriteTxn<'a> {
     }
 
     fn own_row(&self, latest: Latest, from_index: bool) -> Option<Row> {
-        let (meta, event) = (self.changes.meta(latest)?, self.changes.event(latest));
+        let meta = self.changes.meta(latest)?;
+        let event = self.changes.event(latest);
         let kv = if from_index {
             rows::without_value(&event.key, meta)
         } else {
@@ -299,7 +300,8 @@ impl<'a> WriteTxn<'a> {
 
     /// Puts a key. Returns the revision of this transaction.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> i64 {
-        let (key, value) = (key.as_ref(), value.as_ref());
+        let key = key.as_ref();
+        let value = value.as_ref();
         self.writer.counts.put(key.len() + value.len());
         let row = self.row(key);
         let old = row.as_ref().map(|row| row.meta);
@@ -356,7 +358,8 @@ impl<'a> WriteTxn<'a> {
     /// sink, and then makes them visible to readers atomically.
     pub fn finish(self) -> TxnOutcome {
         let revision = self.revision();
-        let (writer, backend) = (self.writer, self.backend);
+        let writer = self.writer;
+        let backend = self.backend;
         let (events, details) = self.changes.into_parts();
         if events.is_empty() {
             let events = Arc::default();
@@ -458,10 +461,8 @@ impl State {
         let deletions = events
             .iter()
             .take_while(|event| event.kind == EventKind::Delete);
-        let (keys, mut stamps) = (
-            deletions.map(|event| &event.key[..]),
-            events.iter().map(stamp),
-        );
+        let keys = deletions.map(|event| &event.key[..]);
+        let mut stamps = events.iter().map(stamp);
         let applied = self.tree.change_run(keys, &mut |entry| {
             self.cache.removed(entry.set_cached(None).as_ref());
             if let Some(stamp) = stamps.next() {

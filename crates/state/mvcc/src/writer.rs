@@ -191,7 +191,8 @@ impl Writer {
         self.release_index();
         let restored = restore::run(backend, cache, corrupt)?;
         self.current = restored.state.current;
-        (self.digest, self.live_digest) = (0, restored.live_digest);
+        self.digest = 0;
+        self.live_digest = restored.live_digest;
         self.store.recent_hashes.clear();
         let compactions = restored.compactions;
         let mut state = self.store.write();

@@ -86,12 +86,14 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
     let stop = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..3)
         .map(|_| {
-            let (store, stop) = (member.store.clone(), stop.clone());
+            let store = member.store.clone();
+            let stop = stop.clone();
             std::thread::spawn(move || read(&store, &stop))
         })
         .collect();
     let hasher = std::thread::spawn({
-        let (store, stop) = (member.store.clone(), stop.clone());
+        let store = member.store.clone();
+        let stop = stop.clone();
         move || {
             while !stop.load(Ordering::Relaxed) {
                 let now = store.hashes().hash_kv(0).unwrap();
@@ -106,7 +108,8 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
         }
     });
     let images = std::thread::spawn({
-        let (store, stop) = (member.store.clone(), stop.clone());
+        let store = member.store.clone();
+        let stop = stop.clone();
         move || {
             while !stop.load(Ordering::Relaxed) {
                 store.verifier().verified_image().unwrap();
@@ -114,9 +117,11 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
         }
     });
     let scrubber = std::thread::spawn({
-        let (store, stop) = (member.store.clone(), stop.clone());
+        let store = member.store.clone();
+        let stop = stop.clone();
         move || {
-            let (mut scrubber, mut passes) = (Scrubber::default(), 0);
+            let mut scrubber = Scrubber::default();
+            let mut passes = 0;
             while !stop.load(Ordering::Relaxed) {
                 passes += usize::from(store.verifier().scrub(&mut scrubber, &|| true).unwrap());
             }
@@ -153,10 +158,8 @@ fn run_transfers(member: &mut Member) {
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        let (from, to) = (
-            (random >> 33) as usize % KEYS,
-            (random >> 48) as usize % KEYS,
-        );
+        let from = (random >> 33) as usize % KEYS;
+        let to = (random >> 48) as usize % KEYS;
         let mut txn = member.writer.begin(&mut member.log);
         for (i, by) in [(from, -1), (to, 1)] {
             balance[i] += by;

@@ -123,13 +123,15 @@ type Range<'r> =
 /// Reads with and without deferral. The first pair of a response is never deferred, so the range is
 /// read twice with one allowance.
 fn open(read: &Read, current: i64, range: Range<'_>) -> Vec<Open> {
-    let (key, end) = (name(read.keys.0), read.keys.1.map(name).unwrap_or_default());
+    let key = name(read.keys.0);
+    let end = read.keys.1.map(name).unwrap_or_default();
     let mut options = read.options;
     options.revision = current - options.revision;
     let Ok(whole) = range(&key, &end, &options, &mut Deferral::never()) else {
         return Vec::new();
     };
-    let (mut deferral, mut opened) = (Deferral::after(read.allowance), Vec::new());
+    let mut deferral = Deferral::after(read.allowance);
+    let mut opened = Vec::new();
     for _ in 0..2 {
         let mut result = range(&key, &end, &options, &mut deferral).unwrap();
         if let Some(range) = result.rest.take() {
@@ -188,7 +190,8 @@ fn open_in_pool(dir: &std::path::Path, responses: in_flight::InFlight) -> Member
 fn run(steps: &[Step], is_memory_short: bool) {
     let dir = tempfile::tempdir().unwrap();
     let pool = config().responses;
-    let (mut member, mut opened) = (open_in_pool(dir.path(), pool.clone()), Vec::new());
+    let mut member = open_in_pool(dir.path(), pool.clone());
+    let mut opened = Vec::new();
     for step in steps {
         // Sorted ranges are then sorted again when they are read.
         let _charge = pool.charge(if is_memory_short {
@@ -196,7 +199,8 @@ fn run(steps: &[Step], is_memory_short: bool) {
         } else {
             0
         });
-        let (store, current) = (member.store.clone(), member.store.current_revision());
+        let store = member.store.clone();
+        let current = member.store.current_revision();
         match step {
             Step::Txn(ops) => apply(&mut member, ops, &mut opened),
             Step::Read(read) => opened.extend(open(read, current, &|k, e, o, d| {
@@ -227,7 +231,8 @@ proptest! {
 
 /// Returns the deferred part of a list of all keys, and its revision.
 fn list(store: &Store) -> (DeferredRange, i64) {
-    let (options, mut deferral) = (RangeOptions::default(), Deferral::after(0));
+    let options = RangeOptions::default();
+    let mut deferral = Deferral::after(0);
     let result = store.range_deferring(b"k", b"l", &options, &mut deferral);
     let result = result.unwrap();
     (result.rest.unwrap(), result.revision)
@@ -249,14 +254,13 @@ fn compacted_list(dir: &std::path::Path) -> (Member, DeferredRange) {
 
 #[test]
 fn compactions_end_no_range_in_an_overdrawn_pool() {
-    let (dir, pool) = (
-        tempfile::tempdir().unwrap(),
-        in_flight::InFlight::new(1 << 20),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let pool = in_flight::InFlight::new(1 << 20);
     let mut member = open_in_pool(dir.path(), pool.clone());
     let _overdraft = pool.charge(2 << 20);
     apply(&mut member, &[Op::Put(0, KEYS, 300)], &mut Vec::new());
-    let (store, mut opened) = (member.store.clone(), Vec::new());
+    let store = member.store.clone();
+    let mut opened = Vec::new();
     for (keys_only, sort_order) in [
         (false, SortOrder::None),
         (true, SortOrder::None),
@@ -295,12 +299,11 @@ fn compactions_end_no_range_in_an_overdrawn_pool() {
 
 #[test]
 fn range_whose_keys_were_all_rewritten_keeps_no_keys_and_ends_only_beyond_the_budget() {
-    let (dir, pool) = (
-        tempfile::tempdir().unwrap(),
-        in_flight::InFlight::new(1 << 20),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let pool = in_flight::InFlight::new(1 << 20);
     let mut member = open_in_pool(dir.path(), pool.clone());
-    let (store, write) = (member.store.clone(), [Op::Put(0, KEYS, 300)]);
+    let store = member.store.clone();
+    let write = [Op::Put(0, KEYS, 300)];
     apply(&mut member, &write, &mut Vec::new());
     let mut outlast = |keys_only| {
         let options = RangeOptions {

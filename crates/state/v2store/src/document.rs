@@ -38,7 +38,8 @@ impl Store {
         let mut store = Self::bare();
         // A real document spells out every path, so its length bounds their total size.
         store.add_path_budget(data.len());
-        let (mut is_first, mut has_root) = (true, false);
+        let mut is_first = true;
+        let mut has_root = false;
         reader.object()?;
         while let Some(key) = reader.key(std::mem::take(&mut is_first))? {
             if reader.null() {
@@ -69,7 +70,8 @@ impl Store {
                 open.pop();
                 continue;
             };
-            let (id, is_list) = (object.node, object.is_list);
+            let id = object.node;
+            let is_list = object.is_list;
             if reader.null() {
                 continue;
             }

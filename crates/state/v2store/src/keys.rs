@@ -107,8 +107,8 @@ impl<'s> Iterator for Keys<'s> {
                 continue;
             };
             let expiries = directory.expires.into_iter().chain(node.expires);
-            let (expires, is_hidden) =
-                (expiries.min(), directory.is_hidden || name.starts_with('_'));
+            let expires = expiries.min();
+            let is_hidden = directory.is_hidden || name.starts_with('_');
             match &node.content {
                 Content::Directory(children) => self.open.push(Directory {
                     nodes: children.iter(),

@@ -62,7 +62,8 @@ pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
                 parts[number].extend(cursor.filters.part(entry, selection));
             }
         };
-        let (events, ranges) = (&entry.events, cursors.iter().map(|cursor| &cursor.range));
+        let events = &entry.events;
+        let ranges = cursors.iter().map(|cursor| &cursor.range);
         match &entry.runs {
             Some(runs) => index.match_events(events, runs.find(events, ranges), add),
             None => index.match_events(events, 0..events.len(), add),
@@ -90,7 +91,8 @@ fn contains_any(range: &KeyRange, sorted_keys: &[&[u8]]) -> bool {
 
 /// Like [`matching`], but omits the cursors after the group that reaches [`MAX_READ_PARTS`].
 fn matching_groups(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {
-    let (mut all, mut count) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut count = 0;
     for group in cursors.chunks(MAX_GROUP_WATCHERS) {
         let parts = matching(group, batch);
         count += parts.iter().map(Parts::len).sum::<usize>();
@@ -244,7 +246,8 @@ impl CatchUp {
     /// Replaces large revisions with the copies that streams already retain. Returns those for which
     /// there is neither a copy nor room.
     fn share_large(&self, revisions: &mut [Revision]) -> Vec<i64> {
-        let (is_exhausted, mut refused) = (self.budget.is_exhausted(), Vec::new());
+        let is_exhausted = self.budget.is_exhausted();
+        let mut refused = Vec::new();
         let is_large = |entry: &&mut Revision| entry.bytes > MIN_ALLOWANCE_BYTES;
         for entry in revisions.iter_mut().filter(is_large) {
             match self.budget.find(entry.revision) {

@@ -187,7 +187,8 @@ impl Dispatcher {
         }
         while self.position != target {
             let mut entries = std::mem::take(&mut self.entries);
-            let (from, max) = (self.position + 1, MAX_REVISIONS_PER_WAKE);
+            let from = self.position + 1;
+            let max = MAX_REVISIONS_PER_WAKE;
             let read = self
                 .shared
                 .log()
@@ -483,7 +484,8 @@ impl Dispatcher {
         let Some(stream) = self.streams.get(&stream_id) else {
             return;
         };
-        let (position, watchers) = (self.position, &mut self.watchers);
+        let position = self.position;
+        let watchers = &mut self.watchers;
         let items = stream.watchers.iter().filter_map(|(&id, &handle)| {
             let watcher = watchers.get_mut(handle)?;
             let idle = !std::mem::take(&mut watcher.active);
@@ -501,7 +503,8 @@ impl Dispatcher {
         let Some(stream) = self.streams.get(&stream_id) else {
             return;
         };
-        let (position, compacted) = (self.position, self.shared.compacted());
+        let position = self.position;
+        let compacted = self.shared.compacted();
         let mut items = Vec::new();
         for watcher in stream
             .watchers

@@ -136,7 +136,8 @@ impl Source {
             if length >= limit && message.events > 0 {
                 return (message, true);
             }
-            (message.length, message.events) = (length, message.events + 1);
+            message.length = length;
+            message.events = message.events + 1;
         }
         (message, false)
     }
@@ -208,7 +209,8 @@ impl Encoder {
             watch_id,
             ..WatchResponse::default()
         };
-        let (events, stored) = (events.clone(), StoredPairs::locate(events, history)?);
+        let stored = StoredPairs::locate(events, history)?;
+        let events = events.clone();
         let source = Arc::new(Source { events, stored });
         let position = Position::default();
         let is_too_large = || (source.measure(position, head.encoded_len(), fragment_bytes)).1;
@@ -275,7 +277,8 @@ impl Encoder {
                 self.read = self.source.read(self.position, history)?.into_iter();
             }
             located.put(&mut self.read, &mut self.output);
-            (self.position, self.left) = (located.next, self.left - 1);
+            self.position = located.next;
+            self.left = self.left - 1;
         }
         Ok(self.output.take())
     }

@@ -304,7 +304,8 @@ fn run(dispatcher: &Mutex<Dispatcher>, work: &Sender<CatchUp>) {
     while !shared.is_stopping() {
         let mut dispatcher = dispatcher.lock();
         let more = dispatcher.run_pass();
-        let (catch_up, position) = (dispatcher.take_catch_up(), dispatcher.position);
+        let catch_up = dispatcher.take_catch_up();
+        let position = dispatcher.position;
         drop(dispatcher);
         if let Some(catch_up) = catch_up {
             // This never blocks, since a job is issued only after the previous one has returned.

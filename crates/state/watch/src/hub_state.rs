@@ -80,7 +80,8 @@ impl HubState {
 
     /// Appends a revision. Called by the apply thread, which flushes at the end of its batch.
     pub(crate) fn append(&self, entry: Revision) {
-        let (bytes, mut removed) = (entry.bytes, Vec::new());
+        let bytes = entry.bytes;
+        let mut removed = Vec::new();
         self.log().push(entry, &mut removed);
         self.release(removed);
         let before = self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);

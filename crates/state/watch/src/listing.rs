@@ -31,7 +31,8 @@ impl Dispatcher {
             let owner = || watcher.queue.origin.get()?.user.as_deref();
             watcher.state != State::Terminated && (user.is_none() || owner() == user)
         };
-        let (mut count, mut slowest) = (0, BinaryHeap::new());
+        let mut count = 0;
+        let mut slowest = BinaryHeap::new();
         for (handle, watcher) in self.watchers.iter().filter(|(_, w)| is_listed(w)) {
             count += 1;
             let rank = (Reverse(self.lag(watcher)), handle);

@@ -86,7 +86,8 @@ impl EventLog {
 
     /// Returns whether appending a revision of `bytes` would evict one after `revision`.
     pub(crate) fn would_evict_after(&self, revision: i64, bytes: usize) -> bool {
-        let (mut count, mut bytes) = (self.entries.len() + 1, self.bytes + bytes);
+        let mut count = self.entries.len() + 1;
+        let mut bytes = self.bytes + bytes;
         for oldest in &self.entries {
             if count <= self.limits.revisions && bytes <= self.limits.bytes {
                 break;
@@ -94,7 +95,8 @@ impl EventLog {
             if oldest.revision > revision {
                 return true;
             }
-            (count, bytes) = (count - 1, bytes - oldest.bytes);
+            count = count - 1;
+            bytes = bytes - oldest.bytes;
         }
         false
     }
@@ -177,7 +179,8 @@ mod tests {
 
     #[test]
     fn read_respects_bounds_and_reports_out_of_range() {
-        let (mut removed, mut into) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut into = Vec::new();
         let mut log = EventLog::new(
             10,
             LogLimits {

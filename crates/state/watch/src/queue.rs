@@ -175,8 +175,10 @@ impl Inner {
             self.is_receiver_busy && !self.allows(config, self.event_bytes);
         self.taken_overhead = std::mem::take(&mut self.queued_overhead);
         self.update_overhead();
-        (self.event_items, self.event_bytes) = (0, 0);
-        (self.reference_bytes, self.ticks) = (0, 0);
+        self.event_items = 0;
+        self.event_bytes = 0;
+        self.reference_bytes = 0;
+        self.ticks = 0;
     }
 }
 

@@ -25,7 +25,8 @@ impl SortedRuns {
         if max_runs == 0 {
             return None;
         }
-        let (mut runs, mut start) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut start = 0;
         for run in events.chunk_by(|a, b| a.key <= b.key) {
             if runs.len() == max_runs {
                 return None;

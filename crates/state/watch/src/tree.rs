@@ -164,7 +164,8 @@ impl<Id: Copy> IntervalTree<Id> {
         if self.nodes[new as usize].priority > self.nodes[at as usize].priority {
             let (left, right) = self.split(at, &begin, end.as_ref());
             let node = &mut self.nodes[new as usize];
-            (node.left, node.right) = (left, right);
+            node.left = left;
+            node.right = right;
             self.update(new);
             return new;
         }
@@ -237,8 +238,9 @@ impl<Id: Copy> IntervalTree<Id> {
             }
             Ordering::Equal => {
                 let node = &mut self.nodes[at as usize];
-                (node.begin, node.end, node.max_end) =
-                    (Bytes::new(), RangeEnd::Open, RangeEnd::Open);
+                node.begin = Bytes::new();
+                node.end = RangeEnd::Open;
+                node.max_end = RangeEnd::Open;
                 node.members = Vec::new();
                 self.free.push(at);
                 return self.join(left, right);

@@ -37,7 +37,8 @@ impl Dispatcher {
                 break;
             };
             let mut batch = Vec::new();
-            let (max, max_bytes) = (MAX_BATCH_REVISIONS, self.next_batch_bytes());
+            let max = MAX_BATCH_REVISIONS;
+            let max_bytes = self.next_batch_bytes();
             let read = self
                 .shared
                 .log()

@@ -52,7 +52,8 @@ impl Member {
         let restored = mvcc::open(Arc::clone(&backend), mvcc::Config::default()).unwrap();
         let hub = Hub::start(restored.store.clone(), config).unwrap();
         restored.writer.maintenance().set_sink(hub.sink());
-        let (store, writer) = (restored.store, restored.writer);
+        let store = restored.store;
+        let writer = restored.writer;
         Self {
             hub,
             store,
@@ -443,7 +444,8 @@ fn a_response_that_is_read_keeps_its_previous_pairs_across_a_compaction() {
     let response: api::etcdserverpb::WatchResponse = prost::Message::decode(&bytes[..]).unwrap();
     assert_eq!(response.events.len(), 1000);
     for event in response.events {
-        let (pair, previous) = (event.kv.unwrap(), event.prev_kv.unwrap());
+        let pair = event.kv.unwrap();
+        let previous = event.prev_kv.unwrap();
         assert_eq!(pair.key(), previous.key());
         assert_eq!(previous.value_slice(), [7; 1000]);
     }

@@ -142,11 +142,13 @@ impl Removal {
     /// Responds to health checks until `wait` returns. The server must have stopped.
     pub fn idle(self, wait: impl FnOnce()) {
         auto_join::log_idle();
-        let (fs, metrics) = (self.fs.as_ref(), TlsMetrics::default());
+        let fs = self.fs.as_ref();
+        let metrics = TlsMetrics::default();
         let serving = ports::open(fs, &self.config, None, &self.dirs, &metrics).and_then(|ports| {
             let stand_in = StandIn::start(&ports, &Announcement::removed()).map_err(failed)?;
             stand_in.serve_health(&ports).map_err(failed)?;
-            let (config, status) = (&self.config, Announcement::removed());
+            let config = &self.config;
+            let status = Announcement::removed();
             let env = environment(config, &self.fs, &ports, &stand_in, status)?;
             let explanation = auto_join::explain_removal(config.clone(), env);
             stand_in.runtime.handle().spawn(explanation);

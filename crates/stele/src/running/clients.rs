@@ -57,7 +57,8 @@ impl Clients {
         if self.waiting.is_empty() {
             return Ok(());
         }
-        let (config, activity) = (server.config, self.sources.reporter.activity());
+        let config = server.config;
+        let activity = self.sources.reporter.activity();
         let settings = Settings {
             tracer: server.tracer.cloned(),
             activity: Some(Arc::clone(activity) as _),
@@ -81,7 +82,8 @@ impl Clients {
             Gateway::new(Arc::clone(&services), dialect, calls)
         });
         let console = config.enable_console.then(|| -> Arc<dyn Mount> {
-            let (member, sources) = (Arc::clone(server.member), self.sources.clone());
+            let member = Arc::clone(server.member);
+            let sources = self.sources.clone();
             Console::start(member, sources, console_options(config))
         });
         // By now the threads and the WAL have opened their descriptors.
@@ -208,7 +210,8 @@ impl ServedPort {
     }
 
     fn log(&self) {
-        let (traffic, address) = (self.traffic, &self.address);
+        let traffic = self.traffic;
+        let address = &self.address;
         if self.plain {
             tracing::info!(
                 traffic,

@@ -272,7 +272,8 @@ fn open_audit_log(config: &Config) -> Result<Option<audit::Output>, StartError> 
     data_dirs.extend(config.wal_dir.clone());
     let output = audit::Output::prepare(log, fs, data_dirs);
     output.map(Some).map_err(|error| {
-        let (path, cause) = (&log.output, go_compat::os_error(&error));
+        let path = &log.output;
+        let cause = go_compat::os_error(&error);
         failed(format!("cannot open --audit-log {path}: {cause}"))
     })
 }

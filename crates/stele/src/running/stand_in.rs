@@ -52,7 +52,8 @@ impl StandIn {
     pub fn start(ports: &Ports, announcement: &Announcement) -> io::Result<Self> {
         let runtime = PeerRuntime::start(1)?;
         for port in &ports.peers {
-            let (listener, announcement) = (port.listener.try_clone()?, announcement.clone());
+            let listener = port.listener.try_clone()?;
+            let announcement = announcement.clone();
             let respond = move |path: &str, _: &str| announcement.respond(path);
             runtime.stand_in(listener, Arc::clone(&port.acceptor), respond)?;
         }

@@ -69,7 +69,8 @@ pub(crate) fn run(
 ) -> Result<(), Error> {
     let _exclusive = shared.maintenance();
     let start = Instant::now();
-    let (size, in_use) = (shared.size(), shared.in_use());
+    let size = shared.size();
+    let in_use = shared.in_use();
     let path = shared
         .dir()
         .join(format!("{TEMP_FILE_PREFIX}{}", random_suffix()));
@@ -132,7 +133,8 @@ fn check_room(shared: &BackendState, mode: Mode, bytes: u64) -> Result<(), Error
 
 /// Returns the size of all keys and values of the `key` bucket, a lower bound on that of the copy.
 fn record_bytes(shared: &BackendState) -> Result<u64, Error> {
-    let (mut total, mut next) = (0, Some(Vec::new()));
+    let mut total = 0;
+    let mut next = Some(Vec::new());
     // One long transaction would keep commits from reusing pages, on a disk that is already tight.
     while let Some(start) = next.take() {
         check_alive(shared)?;

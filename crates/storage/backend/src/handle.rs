@@ -393,7 +393,8 @@ impl Backend {
     /// Runs [`Backend::defrag_offline`] if at least `threshold` bytes of the file are free, and returns
     /// whether it did. Implements `--bootstrap-defrag-threshold-megabytes`.
     pub fn defrag_if(&self, threshold: u64) -> Result<bool, Error> {
-        let (size, in_use) = (self.size(), self.size_in_use());
+        let size = self.size();
+        let in_use = self.size_in_use();
         if size.saturating_sub(in_use) < threshold {
             tracing::info!(
                 "current-db-size-bytes" = size,

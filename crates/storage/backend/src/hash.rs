@@ -8,7 +8,8 @@ use crate::{Bucket, Error};
 /// With `skip_local`, excludes the records that can differ between members with the same data, like
 /// the Maintenance service. Without it, excludes nothing, like `etcdutl snapshot status`.
 pub fn hash_database(tx: &bbolt::ReadTx, skip_local: bool) -> Result<u32, Error> {
-    let (tx, mut crc) = (tx.with_checked_reads(), 0);
+    let tx = tx.with_checked_reads();
+    let mut crc = 0;
     for name in tx.buckets() {
         let name = name?;
         crc = crc32c::crc32c_append(crc, name);

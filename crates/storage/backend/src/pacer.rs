@@ -34,7 +34,8 @@ pub struct Pacer {
 
 impl Pacer {
     pub(crate) fn new(shared: Arc<BackendState>, deadline: Option<Instant>) -> Self {
-        let (resumed, entries) = (Instant::now(), shared.layers().watermark().entry);
+        let resumed = Instant::now();
+        let entries = shared.layers().watermark().entry;
         Self {
             shared,
             // The rests then take a sixteenth of the caller's time at most.

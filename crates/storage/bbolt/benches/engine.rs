@@ -99,7 +99,8 @@ fn scan(db: &Db) {
     let started = Instant::now();
     let mut cursor = tx.bucket(b"key").expect("bucket").expect("bucket").cursor();
     let mut item = cursor.first().expect("first");
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     while let Some((key, value)) = item {
         count += 1;
         bytes += key.len() + value.map_or(0, <[u8]>::len);

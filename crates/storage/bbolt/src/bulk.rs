@@ -220,13 +220,15 @@ impl BulkLoader {
 /// Returns how many elements of these sizes go into the next page: two, as in Go's bbolt, and then
 /// as many as need no further overflow page.
 fn page_count(sizes: impl Iterator<Item = usize>) -> usize {
-    let (mut count, mut used) = (0, PAGE_HEADER_LEN);
+    let mut count = 0;
+    let mut used = PAGE_HEADER_LEN;
     for size in sizes {
         let next = used + ELEMENT_LEN + size;
         if count >= MIN_CHILDREN && next > used.next_multiple_of(PAGE_BYTES) {
             break;
         }
-        (count, used) = (count + 1, next);
+        count = count + 1;
+        used = next;
     }
     count
 }

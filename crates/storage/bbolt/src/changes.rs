@@ -299,7 +299,8 @@ impl Changes {
             return Err(Error::IncompatibleValue);
         }
         let location = self.nodes.arena.add([key, value]);
-        let (key_len, value_len) = (key.len() as u32, value.len() as u32);
+        let key_len = key.len() as u32;
+        let value_len = value.len() as u32;
         let entry = LeafEntry {
             location,
             key_len,
@@ -452,7 +453,8 @@ impl Changes {
         if self.nodes.get(node).is_leaf() {
             // Add a new branch root with the leaf as its only child.
             let first = self.nodes.leaf_mut(node)?[0];
-            let (location, key_len) = (first.location, first.key_len);
+            let location = first.location;
+            let key_len = first.key_len;
             let entry = BranchEntry {
                 location,
                 key_len,
@@ -480,7 +482,8 @@ impl Changes {
                 entries: Entries::Leaf(right),
                 shrunk: false,
             });
-            let (location, key_len) = (first.location, first.key_len);
+            let location = first.location;
+            let key_len = first.key_len;
             let entry = BranchEntry {
                 location,
                 key_len,

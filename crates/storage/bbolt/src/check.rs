@@ -250,7 +250,8 @@ impl<'a> Checker<'a, '_> {
 
     /// Checks that a page has enough elements, and that all leaves of a bucket have the same depth.
     fn shape(&mut self, page: &Page<'a>, depth: usize) {
-        let (id, is_strict) = (page.id(), self.rules == Rules::Writers);
+        let id = page.id();
+        let is_strict = self.rules == Rules::Writers;
         if page.count() == 0 && (!page.is_leaf() || (depth > 0 && is_strict)) {
             self.report(id, format!("page {id}: empty page"));
         } else if page.is_leaf() {

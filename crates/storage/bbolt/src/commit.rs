@@ -78,7 +78,8 @@ pub(crate) fn commit(
     };
     let mut plans = Vec::new();
     let spilled = spill::spill(changes, &mut allocator, page_size, &mut plans);
-    let (allocated, high_water) = (allocator.allocated, allocator.high_water);
+    let allocated = allocator.allocated;
+    let high_water = allocator.high_water;
     let mut layout = Layout {
         plans,
         allocated,
@@ -431,7 +432,8 @@ impl Drop for PageWriter<'_> {
 
 fn encode_plan(changes: &Changes, plan: &Plan, page: &mut [u8]) -> Result<(), Error> {
     let space = changes.space();
-    let (start, end) = (plan.start, plan.end);
+    let start = plan.start;
+    let end = plan.end;
     let header = |flags| Header {
         id: plan.span.start,
         flags,

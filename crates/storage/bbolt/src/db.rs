@@ -326,7 +326,8 @@ impl DbInner {
         // nothing writes to it without the writer, which this function borrows.
         let space = unsafe { Space::new(&map, meta.page_size, meta.high_water, None) };
         let inventory = walk::inventory(space.with_checked_reads(self.options.checks_scan), &meta)?;
-        (writer.freelist, writer.freelist_page) = (inventory.freelist, inventory.freelist_page);
+        writer.freelist = inventory.freelist;
+        writer.freelist_page = inventory.freelist_page;
         writer.is_scanned = true;
         let free = writer.freelist.free_pages();
         self.free_pages.store(free, Ordering::Relaxed);

@@ -36,7 +36,8 @@ pub struct PageInfo {
 impl ReadTx {
     /// Returns all pages of this state in file order. Fails if a page is corrupt.
     pub fn pages(&self) -> Result<Vec<PageInfo>, Error> {
-        let (space, meta) = (self.space(), self.meta());
+        let space = self.space();
+        let meta = self.meta();
         let mut free = walk::inventory(space, meta)?.freelist.all();
         free.sort_unstable();
         let mut pages = Vec::new();

@@ -168,7 +168,8 @@ impl<'a> Leaves<'a> {
             NodeRef::Node(_) | NodeRef::Inline(_) => 0,
         };
         let mut cursor = Cursor::new(self.space, leaf);
-        let (mut item, mut last) = (cursor.first()?, None);
+        let mut item = cursor.first()?;
+        let mut last = None;
         while let Some((key, value)) = item {
             if last.map_or(key < start, |last| key <= last) {
                 return Err(corrupt(id, "keys out of order").into());

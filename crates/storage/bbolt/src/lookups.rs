@@ -92,7 +92,8 @@ pub(crate) fn placements<K: AsRef<[u8]>>(
         return in_leaf(&space.view(bucket.root())?, keys).collect();
     };
     let (_, _, height) = descend(space, root, first.as_ref(), MAX_DEPTH)?;
-    let (mut groups, mut rest) = (Vec::new(), keys);
+    let mut groups = Vec::new();
+    let mut rest = keys;
     while let [first, others @ ..] = rest {
         let (leaf, end, _) = descend(space, root, first.as_ref(), height)?;
         let is_in_leaf = |key: &&K| end.is_none_or(|end| key.as_ref() < end);
@@ -125,7 +126,8 @@ pub(crate) fn key_after_leaf<'a>(bucket: &Bucket<'a>, key: &[u8]) -> Option<&'a 
         let Ok((child, end, 1)) = descend(bucket.space(), id, key, 1) else {
             break;
         };
-        (id, after) = (child, end.or(after));
+        id = child;
+        after = end.or(after);
     }
     after.filter(|after| *after > key)
 }

@@ -137,7 +137,8 @@ impl<'a> Page<'a> {
         let (at, element) = self.element_bytes(index)?;
         let field = |i| u32_at(element, i).unwrap_or(0);
         let start = at + field(4) as usize;
-        let (key_len, value_len) = (field(8) as usize, field(12) as usize);
+        let key_len = field(8) as usize;
+        let value_len = field(12) as usize;
         Ok(Element {
             flags: field(0),
             key: self.bytes(start, key_len)?,

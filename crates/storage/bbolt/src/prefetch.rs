@@ -55,7 +55,8 @@ impl Prefetcher {
             self.lengths[self.visited % SAMPLE_LEAVES] = (page.len() / space.page_size()) as u32;
             self.visited += 1;
             if !is_same_branch {
-                (self.branch, self.requested) = (branch.id(), 0);
+                self.branch = branch.id();
+                self.requested = 0;
                 let runs = || self.runs(branch, 0..branch.count()).count();
                 self.is_sequential =
                     !space.exceeds_cache() || runs() * MIN_SEQUENTIAL_RUN_LEAVES <= branch.count();
@@ -92,7 +93,8 @@ impl Prefetcher {
         branch: &'b Page<'_>,
         children: std::ops::Range<usize>,
     ) -> impl Iterator<Item = (PageId, u64)> + use<'b> {
-        let (leaf_pages, branch): (u64, &'b Page<'b>) = (self.leaf_pages(), branch);
+        let leaf_pages: u64 = self.leaf_pages();
+        let branch: &'b Page<'b> = branch;
         let mut ids = children.map_while(|i| branch.child(i).ok()).peekable();
         std::iter::from_fn(move || {
             let start = ids.next()?;

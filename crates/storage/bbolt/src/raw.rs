@@ -165,7 +165,8 @@ impl RawPage {
             });
         }
         let element = page.element(index)?;
-        let (key, value) = (element.key, element.value);
+        let key = element.key;
+        let value = element.value;
         if element.flags & ELEMENT_BUCKET == 0 {
             return Ok(RawItem::Value { key, value });
         }

@@ -344,7 +344,8 @@ impl<'a> View<'a> {
             View::Page(page) => page.element(index),
             View::Node(space, Entries::Leaf(entries)) => {
                 let entry = &entries[index];
-                let (key_len, value_len) = (entry.key_len as usize, entry.value_len as usize);
+                let key_len = entry.key_len as usize;
+                let value_len = entry.value_len as usize;
                 Ok(Element {
                     flags: entry.flags,
                     key: space.bytes(entry.location, key_len),
@@ -358,7 +359,8 @@ impl<'a> View<'a> {
 
     /// Returns the index of the first key that is not less than `key`, and whether it is equal.
     pub(crate) fn search(&self, key: &[u8]) -> Result<(usize, bool), Error> {
-        let (mut low, mut high) = (0, self.count());
+        let mut low = 0;
+        let mut high = self.count();
         while low < high {
             let mid = usize::midpoint(low, high);
             match self.key(mid)?.cmp(key) {

@@ -149,7 +149,8 @@ impl Merger<'_> {
     /// Moves the elements of `right` to the end of its sibling `left`, and returns the merged node.
     fn merge(&mut self, left: Child, right: Child, depth: usize) -> Result<NodeId, Error> {
         check_depth(depth)?;
-        let (left, right) = (self.materialize(left)?, self.materialize(right)?);
+        let left = self.materialize(left)?;
+        let right = self.materialize(right)?;
         let merged = match (self.take_entries(left), self.take_entries(right)) {
             (Entries::Leaf(mut entries), Entries::Leaf(moved)) => {
                 entries.extend(moved);
@@ -439,7 +440,8 @@ fn split_by(
     let mut parts = Vec::new();
     let mut start = 0;
     while start + min_elements < count && (rest > page_size || count - start > MAX_ELEMENTS) {
-        let (mut end, mut used) = (start + 1, PAGE_HEADER_LEN + size(start));
+        let mut end = start + 1;
+        let mut used = PAGE_HEADER_LEN + size(start);
         let pages = used.div_ceil(page_size);
         if pages <= LARGE_LEAF_PAGES && rest <= pages * page_size && count <= MAX_ELEMENTS {
             // A split would undo the merge of an underfull leaf, and need another page.

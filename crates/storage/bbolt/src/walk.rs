@@ -91,7 +91,8 @@ pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Erro
     let mut roots = vec![meta.root];
     while let Some(root) = roots.pop() {
         let mut mark_page = |page: &Page<'_>| {
-            let (start, len) = (page.id(), (page.len() / space.page_size()) as u64);
+            let start = page.id();
+            let len = (page.len() / space.page_size()) as u64;
             mark(&mut used, Span { start, len })
         };
         let mut leaves = Level::lowest(&space, root, &mut mark_page)?.into_pages();

@@ -581,7 +581,8 @@ fn check_of_a_read_only_database_reads_every_value() {
         put(&db, b"key", &vec![0; len]);
     }
     db.close().unwrap();
-    let (path, read_only) = (dir.path().join("db"), true);
+    let path = dir.path().join("db");
+    let read_only = true;
     let options = bbolt::Options {
         read_only,
         ..small_pages()

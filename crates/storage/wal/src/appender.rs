@@ -145,7 +145,8 @@ impl Appender {
         let start = Instant::now();
         let end = self.written + n as u64;
         if end > self.renew_reserve_at {
-            let (fs, dir) = (self.fs.as_ref(), disk::parent(&self.path));
+            let fs = self.fs.as_ref();
+            let dir = disk::parent(&self.path);
             self.renew_reserve_at =
                 reserve_after(fs, &dir, self.file.as_ref(), end, self.segment_size);
         }

@@ -188,7 +188,8 @@ impl<'a> Record<'a> {
 
 /// Returns the length of the record that starts with `bytes`, according to its own header.
 pub(crate) fn declared_length(bytes: &[u8]) -> Option<u64> {
-    let (mut rest, mut value) = (bytes, 0);
+    let mut rest = bytes;
+    let mut value = 0;
     // The type, the checksum and the length of the data.
     for tag in [0x08, 0x10, 0x1a] {
         rest = rest.strip_prefix(&[tag])?;

@@ -121,7 +121,9 @@ impl Located {
         max_bytes: usize,
         is_overdue: &dyn Fn() -> bool,
     ) -> Result<Vec<Entry>, Error> {
-        let (mut entries, mut bytes, mut wanted) = (Vec::new(), 0, self.indexes);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut wanted = self.indexes;
         for run in self.runs {
             if !run.indexes.contains(&wanted.start) {
                 break;

@@ -133,7 +133,9 @@ impl Decoder {
     /// Creates a decoder for the rest of one segment. `crc` is the rolling checksum at `offset`.
     pub fn at(source: Source, offset: u64, crc: u32) -> Result<Self, Error> {
         let mut decoder = Self::new(vec![source])?;
-        (decoder.window.next, decoder.valid, decoder.crc) = (offset, offset, crc);
+        decoder.window.next = offset;
+        decoder.valid = offset;
+        decoder.crc = crc;
         Ok(decoder)
     }
 

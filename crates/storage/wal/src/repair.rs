@@ -153,7 +153,8 @@ fn copy_sparsely(fs: &dyn Fs, file: &dyn File, mut offset: u64, to: &Path) -> io
         ..OpenOptions::create()
     };
     let copy = fs.open(to, options)?;
-    let (mut chunk, zeros) = (vec![0; COPY_CHUNK_BYTES], vec![0; COPY_CHUNK_BYTES]);
+    let mut chunk = vec![0; COPY_CHUNK_BYTES];
+    let zeros = vec![0; COPY_CHUNK_BYTES];
     loop {
         let n = file.read_at(&mut chunk, offset)?;
         if n == 0 {

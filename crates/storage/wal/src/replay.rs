@@ -63,7 +63,8 @@ pub(crate) fn open_segments(
     let names = &names[first..];
     let start = names[0].0.seq;
     for pair in names.windows(2) {
-        let (before, after) = (pair[0].0.seq, pair[1].0.seq);
+        let before = pair[0].0.seq;
+        let after = pair[1].0.seq;
         // etcd does not check what follows sequence number 0.
         if before != 0 && before.checked_add(1) != Some(after) {
             return Err(Error::NotContinuous(start));
@@ -363,7 +364,8 @@ pub fn newest_snapshot(fs: &dyn Fs, dir: &Path) -> Result<Option<WalSnapshot>, E
 
 /// Returns the records of snapshots after the one at `start`, whether they are valid or not.
 pub fn snapshots_after(fs: &dyn Fs, dir: &Path, start: u64) -> Result<Vec<WalSnapshot>, Error> {
-    let (mut scan, mut found) = (Scan::from_index(fs, dir, start)?, Vec::new());
+    let mut scan = Scan::from_index(fs, dir, start)?;
+    let mut found = Vec::new();
     loop {
         match scan.next() {
             Ok(Some(LogRecord::Snapshot(record))) if record.index > start => found.push(record),

@@ -101,8 +101,10 @@ mod tests {
             (kind::STATE, "hard state"),
             (kind::SNAPSHOT, "snapshot"),
         ] {
-            let (home, mut bytes) = (tempfile::tempdir().unwrap(), Vec::new());
-            let (dir, start) = (home.path(), &WalSnapshot::default());
+            let home = tempfile::tempdir().unwrap();
+            let mut bytes = Vec::new();
+            let dir = home.path();
+            let start = &WalSnapshot::default();
             put_crc(&mut bytes, 0);
             let crc = put_data(&mut bytes, kind::SNAPSHOT, 0, &start.encode_to_vec());
             let offset = bytes.len() as u64;

@@ -155,7 +155,8 @@ impl Wal {
     ) -> Result<(Self, Recovered), Error> {
         let segments = open_segments(fs.as_ref(), dir, start.index, true)?;
         let tail = segments.last().ok_or(Error::FileNotFound)?;
-        let (file, path) = (Arc::clone(&tail.source.file), tail.source.path.clone());
+        let file = Arc::clone(&tail.source.file);
+        let path = tail.source.path.clone();
         let mut decoder = Decoder::new(segments.iter().map(|o| o.source.clone()).collect())?;
         let mut replay = Replay::new(start, true).bounded_by(&options);
         let read = replay.run(&mut decoder, TailPolicy::Clean);
@@ -313,7 +314,8 @@ impl Wal {
     /// state.
     pub fn save_snapshot(&mut self, snapshot: &WalSnapshot) -> Result<(), Error> {
         if snapshot.index > 0 && snapshot.conf_state.is_none() {
-            let (index, term) = (snapshot.index, snapshot.term);
+            let index = snapshot.index;
+            let term = snapshot.term;
             return Err(Error::MissingConfState { index, term });
         }
         self.repeat_snapshot(snapshot)
@@ -683,7 +685,8 @@ fn publish_first_segment(
     name: SegmentName,
     write: impl FnOnce(&Path) -> Result<Appender, Error>,
 ) -> Result<Appender, Error> {
-    let (path, temporary) = (dir.join(name.to_string()), with_suffix(dir, ".tmp"));
+    let path = dir.join(name.to_string());
+    let temporary = with_suffix(dir, ".tmp");
     let mut appender;
     if is_empty_wal_dir(fs, dir)? {
         appender = write(&dir.join("0.tmp"))?;
@@ -733,7 +736,8 @@ fn make_durable(
     if !was_interrupted(fs, dir) {
         return Ok(());
     }
-    let (mut chunk, end) = (Vec::new(), records.end);
+    let mut chunk = Vec::new();
+    let end = records.end;
     for offset in records.step_by(REWRITE_CHUNK_BYTES as usize) {
         chunk.resize((end - offset).min(REWRITE_CHUNK_BYTES) as usize, 0);
         file.read_exact_at(&mut chunk, offset)?;

@@ -119,7 +119,8 @@ pub(crate) fn command_word(args: &[Vec<u8>], specs: &[Spec]) -> Option<usize> {
             Some(name) => !specs.iter().any(|s| s.name == name && s.is_switch()),
             None => arg.strip_prefix('-').is_some_and(|letters| {
                 let mut letters = letters.chars();
-                let (letter, more) = (letters.next(), letters.next());
+                let letter = letters.next();
+                let more = letters.next();
                 letter.is_some()
                     && more.is_none()
                     && !specs.iter().any(|s| s.short == letter && s.is_switch())
@@ -228,7 +229,8 @@ impl Parser {
 
     fn set_flag(&mut self, spec: &Spec, value: &[u8]) -> Result<(), String> {
         self.flags.set(spec.name, value).map_err(|cause| {
-            let (value, flag) = (quote_bytes(value), spec.spelling());
+            let value = quote_bytes(value);
+            let flag = spec.spelling();
             format!("invalid argument {value} for \"{flag}\" flag: {cause}")
         })
     }
@@ -252,7 +254,8 @@ impl Parser {
         if !command.valid_args.is_empty()
             && let Some(other) = self.args.iter().find(|arg| !is_known(arg))
         {
-            let (other, command) = (quote_bytes(other), quote(&names(path)));
+            let other = quote_bytes(other);
+            let command = quote(&names(path));
             return Err(format!("invalid argument {other} for {command}"));
         }
         let missing: Vec<String> = self.flags.missing().map(quote).collect();

@@ -9,7 +9,8 @@ use crate::help::names;
 
 /// Returns whether `word` may be a mistyped or abbreviated `name`.
 pub fn is_similar(word: &str, name: &str) -> bool {
-    let (word, name) = (word.to_lowercase(), name.to_lowercase());
+    let word = word.to_lowercase();
+    let name = name.to_lowercase();
     name.starts_with(&word) || strsim::levenshtein(&word, &name) <= 2
 }
 
@@ -32,7 +33,8 @@ pub(crate) fn unknown(path: &[&Command], word: &str) -> String {
     if path.len() > 1 {
         listed.sort_by_key(|name| strsim::osa_distance(word, name));
         if listed.is_empty() {
-            (heading, listed) = ("Its commands are:", all);
+            heading = "Its commands are:";
+            listed = all;
         }
     }
     // Writing to a string does not fail.

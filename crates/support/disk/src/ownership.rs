@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn files_outside_a_data_directory_keep_their_owner() {
-        let (data, other) = (foreign_dir(), foreign_dir());
+        let data = foreign_dir();
+        let other = foreign_dir();
         let own = tempfile::NamedTempFile::new().unwrap();
         let creator = owner(own.path());
         let link = data.path().join("db.tmp");

@@ -337,9 +337,12 @@ mod tests {
     #[test]
     fn file_system_without_size_is_not_full() {
         let mut stats = rustix::fs::statvfs("/").unwrap();
-        (stats.f_blocks, stats.f_bavail, stats.f_frsize) = (0, 0, 4096);
+        stats.f_blocks = 0;
+        stats.f_bavail = 0;
+        stats.f_frsize = 4096;
         assert_eq!(free_bytes(&stats), u64::MAX);
-        (stats.f_blocks, stats.f_bavail) = (10, 0);
+        stats.f_blocks = 10;
+        stats.f_bavail = 0;
         assert_eq!(free_bytes(&stats), 0);
         stats.f_bavail = 3;
         assert_eq!(free_bytes(&stats), 3 * 4096);

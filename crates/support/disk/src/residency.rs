@@ -126,7 +126,8 @@ impl Residency {
     }
 
     fn is_cached(&self, map: &Map, page: u64, period: u64) -> Option<bool> {
-        let (window, bit) = (page / WINDOW_PAGES, 1 << (page % WINDOW_PAGES));
+        let window = page / WINDOW_PAGES;
+        let bit = 1 << (page % WINDOW_PAGES);
         let slot = &self.slots[(window % SLOT_COUNT) as usize];
         let tag = ((period << 10) ^ (window / SLOT_COUNT)) << WINDOW_PAGES;
         let known = Some(slot.load(Ordering::Relaxed) ^ tag);
@@ -164,7 +165,8 @@ impl Residency {
         if !self.may_read.load(Ordering::Relaxed) {
             return None;
         }
-        let (mut byte, offset) = ([0], page << self.page_shift);
+        let mut byte = [0];
+        let offset = page << self.page_shift;
         let buffers = &mut [IoSliceMut::new(&mut byte)];
         let result = preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT);
         let is_cached = was_cached(result);

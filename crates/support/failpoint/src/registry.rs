@@ -72,7 +72,8 @@ fn set_entries(entries: &[(&str, &str)]) -> Result<(), RegistryError> {
 
 /// Splits a list into its entries. Semicolons inside quotes do not separate entries.
 fn entries(list: &str) -> Result<Vec<(&str, &str)>, RegistryError> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     let parts = list.split(|c: char| {
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;

@@ -26,7 +26,8 @@ impl Request {
         let (Some(method), Some(target)) = (words.next(), words.next()) else {
             return Err(malformed());
         };
-        let (mut length, mut chunked) = (0, false);
+        let mut length = 0;
+        let mut chunked = false;
         loop {
             let header = line(&mut input)?;
             if header.is_empty() {

@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn exhausted_count_falls_through_to_next_term() {
-        let (nap, end) = (Action::Sleep(Duration::from_millis(1)), returned("x"));
+        let nap = Action::Sleep(Duration::from_millis(1));
+        let end = returned("x");
         let actions = passes("2*sleep(1)->1*return(\"x\")", 4);
         assert_eq!(actions, [Some(nap.clone()), Some(nap), Some(end), None]);
         assert_eq!(passes("1*off->panic", 2)[1], Some(Action::Panic(None)));

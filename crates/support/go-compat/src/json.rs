@@ -59,7 +59,8 @@ fn push_escaped(out: &mut String, c: char, escape: Escape) {
 /// whether the string is free of escapes, which are not validated.
 #[inline]
 pub fn json_string_end(inner: &[u8]) -> Option<(usize, bool)> {
-    let (mut end, mut is_plain) = (0, true);
+    let mut end = 0;
+    let mut is_plain = true;
     loop {
         match inner.get(end)? {
             b'"' => return Some((end, is_plain)),

@@ -333,7 +333,8 @@ fn split_port(host: &str) -> (&str, &str) {
 /// must be in brackets, which are removed.
 pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     let colon = text.rfind(':')?;
-    let (host, port) = (&text[..colon], &text[colon + 1..]);
+    let host = &text[..colon];
+    let port = &text[colon + 1..];
     let host = match host.strip_prefix('[') {
         Some(inner) => inner.strip_suffix(']')?,
         None if host.contains(':') => return None,
@@ -364,7 +365,8 @@ fn host_port_error(text: &str) -> &'static str {
     let Some(colon) = text.rfind(':') else {
         return MISSING;
     };
-    let (mut from, mut after) = (0, 0);
+    let mut from = 0;
+    let mut after = 0;
     if text.starts_with('[') {
         let Some(end) = text.find(']') else {
             return "missing ']' in address";
@@ -377,7 +379,8 @@ fn host_port_error(text: &str) -> &'static str {
                 MISSING
             };
         }
-        (from, after) = (1, end + 1);
+        from = 1;
+        after = end + 1;
     } else if text[..colon].contains(':') {
         return "too many colons in address";
     }

@@ -30,7 +30,8 @@ impl Charge {
 
     /// Changes the size of this charge. Setting the same size touches no shared state.
     pub fn set(&mut self, bytes: usize) {
-        let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
+        let pool = &self.pool.0;
+        let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes > before {
             pool.charged.fetch_add(bytes - before, SeqCst);
             pool.track_usage();

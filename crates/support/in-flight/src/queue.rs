@@ -80,7 +80,8 @@ impl Queue {
         share: usize,
     ) -> Ticket {
         self.counter += 1;
-        let (ticket, client) = (self.counter, (address, bytes > MAX_MODEST_BYTES));
+        let ticket = self.counter;
+        let client = (address, bytes > MAX_MODEST_BYTES);
         let entry = Entry {
             client,
             bytes,
@@ -148,7 +149,8 @@ impl Queue {
             account.deferred.remove(&ticket);
             account.admitted += entry.bytes;
             *total += entry.shared_bytes();
-            (self.deferred, self.counter) = (self.deferred - 1, self.counter + 1);
+            self.deferred = self.deferred - 1;
+            self.counter = self.counter + 1;
             entry.state = State::Waiting(self.counter);
             self.line.insert((client.1, self.counter), ticket);
         }

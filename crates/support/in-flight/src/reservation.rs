@@ -102,7 +102,8 @@ impl Reservation {
     /// Changes the size of a granted reservation without waiting. Later reservations wait instead.
     pub fn resize(&mut self, bytes: usize) {
         if self.is_granted && bytes != self.bytes {
-            let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
+            let pool = &self.pool.0;
+            let before = std::mem::replace(&mut self.bytes, bytes);
             let reserved = &pool.reserved;
             pool.update(|_| reserved.store(reserved.load(Relaxed) - before + bytes, SeqCst));
         }

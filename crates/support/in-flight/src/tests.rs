@@ -119,11 +119,13 @@ fn release_wakes_the_waiter_and_returns_everything() {
             self.0.store(true, Relaxed);
         }
     }
-    let (pool, flag) = (InFlight::new(MIB), Arc::new(Flag(AtomicBool::new(false))));
+    let pool = InFlight::new(MIB);
+    let flag = Arc::new(Flag(AtomicBool::new(false)));
     let mut holder = enqueue(&pool, 1, 1);
     assert!(is_granted(&mut holder));
     holder.resize(3 * MIB);
-    let (mut waiter, canceled) = (enqueue(&pool, 1, 1), enqueue(&pool, 1, 1));
+    let mut waiter = enqueue(&pool, 1, 1);
+    let canceled = enqueue(&pool, 1, 1);
     let waker = Waker::from(Arc::clone(&flag));
     assert!(
         waiter

@@ -65,7 +65,8 @@ impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Object(object) => {
-                let (version, kind) = (object.api_version(), object.kind());
+                let version = object.api_version();
+                let kind = object.kind();
                 write!(f, "{} {}", version.escape_debug(), kind.escape_debug())
             }
             Self::Encrypted { provider, key_name } => {

@@ -79,7 +79,8 @@ impl Pair<'_> {
     /// whose resource has the namespace's name. For a custom resource, only the value rules it out.
     pub fn is_in_namespace(self, namespace: &str) -> bool {
         let mut segments = self.key.rsplit(|byte| *byte == b'/');
-        let (name, parent) = (segments.next(), segments.next());
+        let name = segments.next();
+        let parent = segments.next();
         let wanted = Some(namespace.as_bytes());
         let may_be_namespace = name == wanted && parent == Some(b"namespaces");
         let is_cluster_scoped = segments.eq([&b"registry"[..], b""]);

@@ -108,11 +108,13 @@ impl Schema {
         for (at, line) in lines().enumerate() {
             positions.insert(line.split(' ').next()?.split_once('.')?, at);
         }
-        let (mut messages, mut kinds) = (Vec::new(), HashMap::new());
+        let mut messages = Vec::new();
+        let mut kinds = HashMap::new();
         for line in lines() {
             let mut words = line.split(' ');
             let (package, name) = words.next()?.split_once('.')?;
-            let (mut form, mut fields) = (Form::Map, Vec::new());
+            let mut form = Form::Map;
+            let mut fields = Vec::new();
             for word in words {
                 match word.split_at_checked(1)? {
                     ("@", api_version) => _ = kinds.insert((api_version, name), messages.len()),

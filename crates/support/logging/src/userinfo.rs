@@ -49,7 +49,9 @@ fn replace<'a>(text: &'a str, replacement: &[&str], limit: fn(&str) -> &str) -> 
     if !text.contains('@') {
         return Cow::Borrowed(text);
     }
-    let (mut out, mut copied, mut start) = (String::new(), 0, 0);
+    let mut out = String::new();
+    let mut copied = 0;
+    let mut start = 0;
     for (index, piece) in text.split(SCHEME_END).enumerate() {
         if index > 0
             && let Some(length) = userinfo_length(limit(piece))

@@ -180,10 +180,13 @@ mod tests {
 
     #[test]
     fn locks_stay_usable_after_their_holder_has_panicked() {
-        let (mutex, rw_lock) = (Mutex::new(0), RwLock::new(0));
+        let mutex = Mutex::new(0);
+        let rw_lock = RwLock::new(0);
         let panicked = catch_unwind(AssertUnwindSafe(|| {
-            let (mut first, mut second) = (mutex.lock(), rw_lock.write());
-            (*first, *second) = (1, 2);
+            let mut first = mutex.lock();
+            let mut second = rw_lock.write();
+            *first = 1;
+            *second = 2;
             panic!("while both locks are held");
         }));
         assert!(panicked.is_err());

@@ -101,7 +101,9 @@ fn thread_dump() -> String {
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten();
     for task in tasks.flatten() {
         let read = |name| std::fs::read_to_string(task.path().join(name)).unwrap_or_default();
-        let (name, stat, wchan) = (read("comm"), read("stat"), read("wchan"));
+        let name = read("comm");
+        let stat = read("stat");
+        let wchan = read("wchan");
         // The state follows the name, which is in parentheses and may contain any character.
         let state = stat.rsplit(')').next().unwrap_or_default().trim_start();
         let number = task.file_name();

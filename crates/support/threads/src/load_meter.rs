@@ -58,7 +58,9 @@ impl LoadMeter {
             let rate = self.requests as f64 / elapsed.as_secs_f64();
             self.was_busy = rate > f64::from(self.limits.requests_per_second)
                 && self.requests > self.batches * u64::from(self.limits.requests_per_batch);
-            (self.window_start, self.requests, self.batches) = (now, 0, 0);
+            self.window_start = now;
+            self.requests = 0;
+            self.batches = 0;
         }
         self.was_busy
     }

@@ -218,7 +218,8 @@ impl GoMetrics {
     fn sample(&self) -> Sample {
         let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
         let mut pages = statm.split(' ').map(|pages| pages.parse().unwrap_or(0));
-        let (resident, of_files) = (pages.nth(1).unwrap_or(0), pages.next().unwrap_or(0_u64));
+        let resident = pages.nth(1).unwrap_or(0);
+        let of_files = pages.next().unwrap_or(0_u64);
         let threads = fs::read_dir("/proc/self/task").map_or(0, Iterator::count) as u64;
         let runtimes = self.runtimes.lock();
         let tasks: usize = runtimes.iter().map(RuntimeMetrics::num_alive_tasks).sum();
@@ -232,14 +233,16 @@ impl GoMetrics {
 }
 
 fn gauge(value: f64) -> Metric {
-    let (mut metric, mut gauge) = (Metric::default(), Gauge::default());
+    let mut metric = Metric::default();
+    let mut gauge = Gauge::default();
     gauge.set_value(value);
     metric.set_gauge(gauge);
     metric
 }
 
 fn counter(value: f64) -> Metric {
-    let (mut metric, mut counter) = (Metric::default(), Counter::default());
+    let mut metric = Metric::default();
+    let mut counter = Counter::default();
     counter.set_value(value);
     metric.set_counter(counter);
     metric
@@ -247,7 +250,8 @@ fn counter(value: f64) -> Metric {
 
 /// Returns the GC pause summary, which is always empty.
 fn pauses() -> Metric {
-    let (mut metric, mut summary) = (Metric::default(), Summary::default());
+    let mut metric = Metric::default();
+    let mut summary = Summary::default();
     let quantiles = [0.0, 0.25, 0.5, 0.75, 1.0].map(|part| {
         let mut quantile = Quantile::default();
         quantile.set_quantile(part);
@@ -259,7 +263,8 @@ fn pauses() -> Metric {
 }
 
 fn info() -> Metric {
-    let (mut metric, mut label) = (gauge(1.0), LabelPair::default());
+    let mut metric = gauge(1.0);
+    let mut label = LabelPair::default();
     label.set_name("version".to_owned());
     label.set_value(COMPILER.to_owned());
     metric.set_label(vec![label]);

@@ -149,7 +149,8 @@ impl GrpcMetrics {
     pub(super) fn new(factory: &MetricFactory<'_>, extensive: bool) -> Self {
         let families = Families::new(factory, extensive);
         let resolve = |method: &Method| {
-            let (series, info) = (OnceLock::new(), method.info());
+            let series = OnceLock::new();
+            let info = method.info();
             if !LAZY_SERVICES.contains(&info.service) {
                 series.get_or_init(|| families.resolve(info));
             }

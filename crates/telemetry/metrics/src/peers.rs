@@ -127,7 +127,8 @@ impl Families {
 
     fn resolve(&self, local: &str, id: u64) -> Peer {
         let id = Hex(id).to_string();
-        let (one, pair) = ([&*id], [local, &*id]);
+        let one = [&*id];
+        let pair = [local, &*id];
         Peer {
             active: Lazy::new(&self.active, &pair),
             known: Lazy::new(&self.known, &pair),

@@ -92,7 +92,8 @@ impl Builder {
             return *known;
         }
         let id = self.functions.len() as u64 + 1;
-        let (name, file) = (self.string(name), self.string(file));
+        let name = self.string(name);
+        let file = self.string(file);
         self.profile.functions.push(Function {
             id,
             name,

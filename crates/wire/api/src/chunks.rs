@@ -71,7 +71,8 @@ impl Chunker {
     /// Returns whether `bytes` more belong into the next chunk.
     #[inline]
     pub fn has_room(&self, bytes: usize) -> bool {
-        let (length, target) = (self.buffer.len(), self.target());
+        let length = self.buffer.len();
+        let target = self.target();
         self.chunks.is_empty() && (length < target / 4 || length + bytes <= target)
     }
 

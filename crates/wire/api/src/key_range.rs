@@ -253,7 +253,9 @@ mod tests {
 
         #[test]
         fn ends_are_ordered_by_the_keys_below_them(a in range(), b in range()) {
-            let (a, b, keys) = (a.upper(), b.upper(), universe());
+            let a = a.upper();
+            let b = b.upper();
+            let keys = universe();
             let below = |end: &RangeEnd<Vec<u8>>| keys.iter().filter(|key| end.is_after(key)).count();
             prop_assert_eq!(a.cmp(&b), below(&a).cmp(&below(&b)));
         }

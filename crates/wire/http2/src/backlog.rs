@@ -108,7 +108,8 @@ impl Backlog {
     }
 
     fn set(&mut self, bytes: usize) {
-        (self.bytes, self.kept) = (bytes, self.kept.min(bytes));
+        self.bytes = bytes;
+        self.kept = self.kept.min(bytes);
         self.charge.set(counted(bytes + self.running));
     }
 }

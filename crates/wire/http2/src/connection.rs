@@ -212,7 +212,8 @@ impl<S: Service> Connection<S> {
 
     /// Resets the fairness counters after the connection has yielded.
     pub const fn reset_budget(&mut self) {
-        (self.read_cost, self.calls_changed) = (0, false);
+        self.read_cost = 0;
+        self.calls_changed = false;
     }
 
     /// Returns whether the read budget is used up until the connection yields.
@@ -482,7 +483,8 @@ impl<S: Service> Connection<S> {
         }
         match self.block.take() {
             Some(block) => {
-                let (stream, end_stream) = (block.stream, block.end_stream);
+                let stream = block.stream;
+                let end_stream = block.end_stream;
                 self.header_block(stream, end_stream, &block.into_bytes())
             }
             None => Ok(()),
@@ -631,7 +633,8 @@ impl<S: Service> Connection<S> {
     /// Resets a stream with a stream error.
     fn reset_stream(&mut self, slot: usize, reason: Reason) {
         let stream = &self.streams[slot];
-        let (id, open) = (stream.id, stream.remote_open);
+        let id = stream.id;
+        let open = stream.remote_open;
         self.sender.reset(id, reason);
         self.abandon(id, !open);
         self.close(slot);

@@ -53,7 +53,8 @@ impl Encoder {
         if size >= self.limit {
             return;
         }
-        (self.limit, self.is_resized) = (size, true);
+        self.limit = size;
+        self.is_resized = true;
         if size < MAX_INDEXED_BYTES {
             self.limit = 0;
             self.entries.clear();
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn repeated_fields_are_indexed_and_round_trip() {
-        let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
+        let mut encoder = Encoder::default();
+        let mut decoder = Decoder::default();
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", "0".parse().unwrap());
         trailers.insert("grpc-message", "".parse().unwrap());
@@ -207,7 +209,8 @@ mod tests {
 
     #[test]
     fn small_table_disables_indexing() {
-        let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
+        let mut encoder = Encoder::default();
+        let mut decoder = Decoder::default();
         let mut headers = HeaderMap::new();
         headers.insert("content-type", "application/grpc".parse().unwrap());
         for limit in [4096, 0, 0] {

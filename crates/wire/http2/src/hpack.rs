@@ -227,7 +227,8 @@ impl Decoder {
                 let field = if byte & 0x80 != 0 {
                     entry.field.clone()
                 } else {
-                    let (name, length) = (entry.field.name.clone(), entry.field.name_length);
+                    let name = entry.field.name.clone();
+                    let length = entry.field.name_length;
                     Field::new(
                         name,
                         length,

@@ -67,7 +67,8 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
 pub(crate) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let table = &*TABLE;
     // The undecoded bits are left-aligned in `bits`.
-    let (mut bits, mut count) = (0u64, 0u32);
+    let mut bits = 0u64;
+    let mut count = 0u32;
     let mut rest = coded.iter();
     loop {
         while count <= 56 {

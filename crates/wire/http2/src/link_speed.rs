@@ -56,7 +56,8 @@ impl Meter {
         if self.bytes < SAMPLE_BYTES && !is_blocked && self.blocked_since.is_none() {
             return None;
         }
-        let (now, before) = (clock(), self.speed);
+        let now = clock();
+        let before = self.speed;
         if let Some(since) = std::mem::replace(&mut self.blocked_since, is_blocked.then_some(now)) {
             self.blocked_time += now.duration_since(since);
         }
@@ -69,7 +70,9 @@ impl Meter {
             } else if self.speed == LinkSpeed::Slow && self.blocked_time.is_zero() {
                 self.speed = LinkSpeed::Unknown;
             }
-            (self.start, self.bytes, self.blocked_time) = (now, 0, Duration::ZERO);
+            self.start = now;
+            self.bytes = 0;
+            self.blocked_time = Duration::ZERO;
         }
         (self.speed != before).then_some(self.speed)
     }

@@ -117,8 +117,9 @@ mod tests {
     #[test]
     fn preserves_order_for_any_write_size() {
         for step in [1, 7, 100, 3000, 1 << 20] {
-            let (mut output, mut expected, mut written) =
-                (Output::default(), Vec::new(), Vec::new());
+            let mut output = Output::default();
+            let mut expected = Vec::new();
+            let mut written = Vec::new();
             for (number, length) in [0usize, 3, 5000, 2048, 1, 9000, 10].into_iter().enumerate() {
                 let payload = vec![number as u8; length];
                 expected.extend([
@@ -148,7 +149,8 @@ mod tests {
 
     #[test]
     fn lagging_client_does_not_grow_the_buffer() {
-        let (mut output, mut written) = (Output::default(), Vec::new());
+        let mut output = Output::default();
+        let mut written = Vec::new();
         output.frame_with_payload(kind::DATA, 0, 1, vec![0; 100].into());
         for number in 1..=10_000_usize {
             output.frame_with_payload(kind::DATA, 0, 1, vec![number as u8; 100].into());

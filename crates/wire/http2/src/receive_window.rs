@@ -179,7 +179,8 @@ impl ReceiveWindow {
             self.floor.round_trips = self.floor.round_trips.saturating_add(1);
             self.unsampled_bytes = self.unsampled_bytes.saturating_add(length);
             if self.needs_sample(is_due || length >= MIN_BULK_FRAME_BYTES, now) {
-                (self.pinged_at, self.unsampled_bytes) = (now, 0);
+                self.pinged_at = now;
+                self.unsampled_bytes = 0;
                 self.sample = Some(Sample {
                     first_bytes: length,
                     bytes: length,
@@ -261,7 +262,8 @@ mod tests {
     impl Link {
         /// Opens a connection, and makes a few small calls.
         fn new(is_adaptive: bool, round_trip_millis: u64) -> Self {
-            let (now, round_trip) = (Instant::now(), Duration::from_millis(round_trip_millis));
+            let now = Instant::now();
+            let round_trip = Duration::from_millis(round_trip_millis);
             let mut link = Self {
                 window: ReceiveWindow::new(is_adaptive, now),
                 now: now + round_trip,

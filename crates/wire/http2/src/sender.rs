@@ -177,7 +177,8 @@ impl Sender {
     fn data_sent(&mut self, length: usize) {
         self.window -= length as i64;
         self.sent_bytes += length as u64;
-        (self.responded, self.has_sent_data) = (true, true);
+        self.responded = true;
+        self.has_sent_data = true;
         if self.probe.sent(length, self.initial_window) {
             self.ping(flag::ACK, bandwidth_probe::PAYLOAD);
         }
@@ -252,7 +253,8 @@ impl Sender {
     /// A stream therefore holds at most one frame that is not in the output buffer.
     pub fn advance<S: Service>(&mut self, stream: &mut Stream<S>, slot: usize, turn: Turn) -> bool {
         let mut quantum = STREAM_QUANTUM_BYTES;
-        let (mut idle, mut is_admitted) = (false, turn == Turn::Produce);
+        let mut idle = false;
+        let mut is_admitted = turn == Turn::Produce;
         loop {
             if stream.has_unsent() {
                 match self.send_data(stream, slot, turn, &mut quantum) {
@@ -291,7 +293,8 @@ impl Sender {
                         sending.burst = 0;
                         return false;
                     };
-                    (idle, is_admitted) = (sending.body.is_idle(), false);
+                    idle = sending.body.is_idle();
+                    is_admitted = false;
                     store_frame(sending, frame);
                     if !matches!(sending.after_data, AfterData::Trailers(_)) {
                         self.send_delayed_headers(stream.id, sending);
@@ -389,7 +392,8 @@ impl Sender {
 
     /// Starts a header block in `scratch`, with a response's delayed headers if it has any.
     fn begin_block(&mut self, delayed_headers: Option<&DelayedHeaders>) {
-        let (encoder, block) = (&mut self.encoder, &mut self.scratch);
+        let encoder = &mut self.encoder;
+        let block = &mut self.scratch;
         block.clear();
         match delayed_headers {
             None => {}

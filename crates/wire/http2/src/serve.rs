@@ -205,7 +205,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Service + Unpin> Future for Connectio
         }
         // Streams woken during this poll wait for the next one, so that long responses do not
         // starve other connections.
-        let (mut woken, mut budget) = (true, POLL_BUDGET);
+        let mut woken = true;
+        let mut budget = POLL_BUDGET;
         loop {
             let more = this.connection.run(woken, &mut budget);
             let written = this.write(cx)?;

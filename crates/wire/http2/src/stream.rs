@@ -155,7 +155,8 @@ impl<S: Service> Stream<S> {
         self.head_only = opening.head_only;
         self.reservation = opening.reservation;
         self.is_urgent = S::is_urgent(&opening.head);
-        (self.idle_checks, self.received) = (0, 0);
+        self.idle_checks = 0;
+        self.received = 0;
         self.phase = Phase::New(opening.head, opening.varying);
         self.remote_open = true;
         self.receive_window = i64::from(receive_window);
@@ -205,7 +206,9 @@ impl<S: Service> Stream<S> {
             self.early = BytesMut::new();
         }
         self.reservation = HeaderReservation::default();
-        (self.credit, self.advance, self.is_exempt) = (0, 0, false);
+        self.credit = 0;
+        self.advance = 0;
+        self.is_exempt = false;
         std::mem::take(&mut self.unread)
     }
 }

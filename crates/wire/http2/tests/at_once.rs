@@ -99,7 +99,8 @@ impl Client {
 async fn begin(window: u32) -> Client {
     let (client, server) = tokio::io::duplex(1 << 16);
     tokio::task::spawn_local(async move {
-        let (options, stop) = (Options::default(), CancellationToken::new());
+        let options = Options::default();
+        let stop = CancellationToken::new();
         let _ = http2::serve(server, b"", Shouting, &options, Trace::default(), stop).await;
     });
     let mut client = Client(client);

@@ -131,7 +131,8 @@ fn runtime() -> tokio::runtime::Runtime {
 /// Serves one end of a pipe and returns the other.
 fn serve(echo: &Echo, options: Options, stop: &CancellationToken) -> DuplexStream {
     let (client, server) = tokio::io::duplex(1 << 16);
-    let (echo, stop) = (echo.clone(), stop.clone());
+    let echo = echo.clone();
+    let stop = stop.clone();
     tokio::task::spawn_local(async move {
         // Connections of misbehaving clients are expected to fail.
         let _ = http2::serve(server, b"", echo, &options, Trace::default(), stop).await;
@@ -263,10 +264,8 @@ fn canceled_calls_are_dropped_without_affecting_others() {
             let (body, _) = call(&client, "/echo", vec![text.clone()]).await.unwrap();
             assert_eq!(body, text);
         }
-        let (started, dropped) = (
-            echo.started.load(Ordering::Relaxed),
-            echo.dropped.load(Ordering::Relaxed),
-        );
+        let started = echo.started.load(Ordering::Relaxed);
+        let dropped = echo.dropped.load(Ordering::Relaxed);
         assert!(started - dropped <= 1, "{started} begun, {dropped} ended");
         assert!(!kept.is_finished());
     });
@@ -294,7 +293,8 @@ fn allows_unlimited_early_responses() {
 #[test]
 fn shutdown_finishes_open_calls_and_rejects_new_ones() {
     run(async {
-        let (echo, stop) = (Echo::default(), CancellationToken::new());
+        let echo = Echo::default();
+        let stop = CancellationToken::new();
         let client = connect(serve(&echo, Options::default(), &stop)).await;
         let mut ready = client.clone().ready().await.unwrap();
         let request = Request::post("http://localhost/echo").body(()).unwrap();
@@ -688,7 +688,8 @@ fn sends_responses_that_become_ready_while_yielding() {
     const CALLS: usize = 400;
     run(async {
         let (client, server) = tokio::io::duplex(1 << 20);
-        let (gate, started) = (Arc::new(Semaphore::new(0)), Arc::<AtomicUsize>::default());
+        let gate = Arc::new(Semaphore::new(0));
+        let started = Arc::<AtomicUsize>::default();
         let service = Gated {
             gate: Arc::clone(&gate),
             started: Arc::clone(&started),
@@ -723,7 +724,8 @@ fn flushes_buffered_transport() {
         let (client, server) = tokio::io::duplex(100);
         let server = tokio::io::BufStream::with_capacity(1000, 50_000, server);
         tokio::task::spawn_local(async move {
-            let (echo, stop) = (Echo::default(), CancellationToken::new());
+            let echo = Echo::default();
+            let stop = CancellationToken::new();
             let options = Options::default();
             let _ = http2::serve(server, b"", echo, &options, Trace::default(), stop).await;
         });
@@ -742,7 +744,8 @@ fn closes_client_that_does_not_read_goaway() {
     run(async {
         let (mut client, server) = tokio::io::duplex(1000);
         let serving = tokio::task::spawn_local(async move {
-            let (echo, stop) = (Echo::default(), CancellationToken::new());
+            let echo = Echo::default();
+            let stop = CancellationToken::new();
             let options = Options::default();
             let _ = http2::serve(server, b"", echo, &options, Trace::default(), stop).await;
         });

@@ -399,7 +399,8 @@ fn small_responses_do_not_starve_bulk_responses() {
             .filter(|chunk| **chunk == [byte; 64])
             .count()
     };
-    let (small, bulk) = (share(1), share(7));
+    let small = share(1);
+    let bulk = share(7);
     assert!(small > 2 * bulk && bulk > small / 10, "{small} {bulk}");
 }
 

@@ -88,7 +88,8 @@ impl Connection {
         let server = tokio::io::join(input, output);
         let (sender, feeds) = channel();
         let task = Box::pin(InlineTask::new(async move {
-            let (options, stop) = (Options::default(), CancellationToken::new());
+            let options = Options::default();
+            let stop = CancellationToken::new();
             http2::serve(server, b"", Feeds(sender), &options, Trace::default(), stop).await
         }));
         let mut connection = Self {
@@ -130,7 +131,8 @@ impl Connection {
     }
 
     fn received(&mut self) -> Vec<u8> {
-        let (client, mut bytes) = (self.responses.as_mut().unwrap(), Vec::new());
+        let client = self.responses.as_mut().unwrap();
+        let mut bytes = Vec::new();
         while client.read_buf(&mut bytes).now_or_never().is_some() {}
         bytes
     }
@@ -170,7 +172,8 @@ fn waking_thread_sends_the_response() {
 fn other_calls_and_other_wakeups_wait_for_the_own_thread() {
     with_runtime(|| {
         let mut connection = Connection::open(1 << 16);
-        let (inline, other) = (connection.call(1, true), connection.call(3, false));
+        let inline = connection.call(1, true);
+        let other = connection.call(3, false);
         inline.send("plain".into()).unwrap();
         assert_eq!(connection.received(), b"");
         assert_eq!(connection.settle(), wire::frame(0, 0, 1, b"plain"));

@@ -91,7 +91,8 @@ async fn connect(window: u32) -> SendRequest<Bytes> {
 async fn connect_to(service: impl Service + Unpin + 'static, window: u32) -> SendRequest<Bytes> {
     let (client, server) = tokio::io::duplex(1 << 16);
     tokio::task::spawn_local(async move {
-        let (options, stop) = (Options::default(), CancellationToken::new());
+        let options = Options::default();
+        let stop = CancellationToken::new();
         let _ = http2::serve(server, b"", service, &options, Trace::default(), stop).await;
     });
     let mut builder = h2::client::Builder::new();
@@ -120,7 +121,8 @@ async fn flood(client: &SendRequest<Bytes>) -> Vec<ResponseFuture> {
 
 /// Reads a response, and returns the length of its data and its trailers.
 async fn read(call: ResponseFuture) -> (usize, Option<http::HeaderMap>) {
-    let (mut body, mut length) = (call.await.unwrap().into_body(), 0);
+    let mut body = call.await.unwrap().into_body();
+    let mut length = 0;
     while let Some(data) = body.data().await {
         let count = data.unwrap().len();
         body.flow_control().release_capacity(count).unwrap();
@@ -330,7 +332,8 @@ fn calls_with_a_backlog_send_it_before_others_load_theirs() {
                 reports_backlog,
                 ..LargeValue::default()
             };
-            let (client, mut calls) = (connect_to(service.clone(), 1 << 20).await, Vec::new());
+            let client = connect_to(service.clone(), 1 << 20).await;
+            let mut calls = Vec::new();
             for _ in 0..100 {
                 calls.push(get(&client, "/").await);
             }

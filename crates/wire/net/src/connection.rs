@@ -220,7 +220,9 @@ async fn serve_http1(
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let version = request.version();
         is_http10.store(version == Version::HTTP_10, Ordering::Relaxed);
-        let (call, unflushed, bypass) = (activity.call(), unflushed.clone(), bypass.clone());
+        let call = activity.call();
+        let unflushed = unflushed.clone();
+        let bypass = bypass.clone();
         let mut request = request.map(|body| Incoming::Http1(body, Arc::clone(&activity)));
         if let Some(secured) = &connection_service.secured {
             request.extensions_mut().insert(Arc::clone(secured));

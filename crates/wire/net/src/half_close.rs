@@ -140,12 +140,14 @@ impl HalfCloseDetector {
 
     /// Records that a part of a request has arrived.
     pub fn received(&mut self) {
-        (self.is_waiting, self.open_since) = (true, None);
+        self.is_waiting = true;
+        self.open_since = None;
     }
 
     /// Restarts the timeouts after a write.
     pub fn progress(&mut self) {
-        (self.is_waiting, self.open_since) = (false, None);
+        self.is_waiting = false;
+        self.open_since = None;
         self.blocked_since = None;
         if let Some(timeout) = &mut self.timeout {
             timeout.as_mut().reset(Instant::now() + HALF_CLOSED_TIMEOUT);

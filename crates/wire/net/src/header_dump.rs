@@ -34,7 +34,8 @@ fn lines<B>(request: &Request<B>, time: &str) -> String {
     let time = time.replace('-', "/").replace('T', " ");
     let mut out = String::new();
     let mut line = |name: &str, value: &str| {
-        let (name, value) = (go_compat::quote(name), go_compat::quote(value));
+        let name = go_compat::quote(name);
+        let value = go_compat::quote(value);
         // Writing to a string does not fail.
         let _ = writeln!(
             out,

@@ -76,7 +76,8 @@ impl<I> Normalized<I> {
             self.line = RequestLine::Start;
         }
         self.half_close.progress();
-        (self.has_request, self.header_timer) = (false, None);
+        self.has_request = false;
+        self.header_timer = None;
     }
 }
 

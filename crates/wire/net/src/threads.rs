@@ -73,7 +73,8 @@ impl Threads {
             abort: abort.child_token(),
             connections: TaskTracker::new(),
         });
-        let (mut joins, mut runtimes) = (Vec::new(), Vec::new());
+        let mut joins = Vec::new();
+        let mut runtimes = Vec::new();
         for (number, jobs) in jobs.into_iter().enumerate() {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 // Poll for I/O often, so that new requests do not wait behind long responses.

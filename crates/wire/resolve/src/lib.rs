@@ -32,7 +32,8 @@ pub fn same_urls() -> impl FnMut(&[String], &[String]) -> Result<(), String> {
 }
 
 fn same_urls_until(a: &[String], b: &[String], deadline: Instant) -> Result<(), String> {
-    let (mut left, mut right) = (a.to_vec(), b.to_vec());
+    let mut left = a.to_vec();
+    let mut right = b.to_vec();
     left.sort_unstable();
     right.sort_unstable();
     if left == right {
@@ -45,10 +46,8 @@ fn same_urls_until(a: &[String], b: &[String], deadline: Instant) -> Result<(), 
             quoted(&right)
         ));
     }
-    let (left, right) = (
-        resolve_all(&left, deadline)?,
-        resolve_all(&right, deadline)?,
-    );
+    let left = resolve_all(&left, deadline)?;
+    let right = resolve_all(&right, deadline)?;
     if left == right {
         return Ok(());
     }
@@ -100,7 +99,8 @@ fn resolve(text: &str, deadline: Instant) -> Result<String, String> {
     let Ok(url) = Url::parse(text) else {
         return Ok(text.to_owned());
     };
-    let (host, port) = (url.hostname(), url.port());
+    let host = url.hostname();
+    let port = url.port();
     if url.is_unix() || host == "localhost" || port.is_empty() {
         return Ok(text.to_owned());
     }

@@ -109,7 +109,8 @@ impl<K: Clone + Eq + Hash + Send + 'static, T: Send + Sync + 'static> InFlight<K
             return Err(io::Error::other("too many concurrent lookups"));
         }
         let (sender, pending) = watch::channel(None);
-        let (this, own_key) = (Arc::clone(&self), key.clone());
+        let this = Arc::clone(&self);
+        let own_key = key.clone();
         // The thread is in no group, so that a stopping server does not wait for DNS.
         let thread = std::thread::Builder::new().name("lookup".to_owned());
         thread.spawn(move || {

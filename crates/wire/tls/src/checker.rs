@@ -67,7 +67,8 @@ impl Checker {
             // A full channel wakes the thread too.
             let _ = wake.try_send(());
         } else {
-            let ((wake, woken), requests) = (sync_channel(1), Arc::clone(&self.0));
+            let (wake, woken) = sync_channel(1);
+            let requests = Arc::clone(&self.0);
             let subscriber = tracing::dispatcher::get_default(Clone::clone);
             let run =
                 move || tracing::dispatcher::with_default(&subscriber, || requests.serve(&woken));
@@ -100,7 +101,8 @@ impl Requests {
                 drop(state);
                 self.files.check();
                 let mut state = self.state.lock();
-                (state.deadline, state.is_reported) = (None, false);
+                state.deadline = None;
+                state.is_reported = false;
             } else if is_idle {
                 state.wake = None;
                 return;

@@ -115,7 +115,8 @@ impl Protocol {
 /// also names supported ones, because such lists are long-lived and few clients depend on the weak
 /// suites.
 fn resolve_suites(names: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
-    let (mut chosen, mut missing) = (Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut missing = Vec::new();
     for name in names {
         match suites::by_name(name)? {
             Some(suite) => chosen.push(suite),

@@ -254,7 +254,8 @@ impl<T> Files<T> {
                     );
                 }
                 self.observer.loaded(self.material, expiry);
-                let (value, earlier) = (Arc::new(value), state.overlap.take());
+                let value = Arc::new(value);
+                let earlier = state.overlap.take();
                 state.value = Some(Arc::clone(&value));
                 if self.material == Material::TrustedCa && is_in_place && !state.settled {
                     self.keep_previous_cas(state, earlier, &bytes[0], value);
@@ -262,7 +263,10 @@ impl<T> Files<T> {
                 state.bytes = bytes;
             }
             // The cause may end without a change of the files, as a lack of descriptors does.
-            Err(error) => (state.error, state.settled) = (Some(error), false),
+            Err(error) => {
+                state.error = Some(error);
+                state.settled = false;
+            }
         }
     }
 
@@ -436,7 +440,8 @@ mod tests {
     #[test]
     fn renamed_bundle_ends_an_overlap_and_begins_none() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, staged) = (dir.path().join("ca"), dir.path().join("new"));
+        let path = dir.path().join("ca");
+        let staged = dir.path().join("new");
         let observer: Arc<dyn Observer> = Arc::new(Counts::default());
         let paths = [path.to_str().unwrap()];
         let watched = Watched::new(Material::TrustedCa, &paths, &observer, text);

@@ -138,7 +138,8 @@ struct Etcd {
 
 impl Etcd {
     fn start(binary: &Path, dir: &Dir, args: &[&str]) -> Self {
-        let (client, peer) = (Port::reserve(), Port::reserve());
+        let client = Port::reserve();
+        let peer = Port::reserve();
         let url = format!("https://127.0.0.1:{}", client.number());
         let peer_url = format!("http://127.0.0.1:{}", peer.number());
         let log = dir.at("etcd.log");

@@ -21,7 +21,8 @@ const BOTTOM: f64 = 380.0;
 
 /// Maps `value` from the range of `ticks` to that from `from` to `to`.
 fn scale(value: f64, ticks: &[f64], from: f64, to: f64) -> f64 {
-    let (low, high) = (ticks[0], ticks[ticks.len() - 1]);
+    let low = ticks[0];
+    let high = ticks[ticks.len() - 1];
     from + (to - from) * (value.clamp(low, high) / low).ln() / (high / low).ln()
 }
 
@@ -82,7 +83,8 @@ fn axes() -> Vec<String> {
     let line = |y: f64, colour| format!(r#"<path d="M{LEFT} {y:.1}H{RIGHT}" stroke="{colour}"/>"#);
     let mut elements = Vec::new();
     for millis in LATENCY_TICKS_MS {
-        let (y, text) = (y_of(millis), format!("{} ms", number(millis, 0)));
+        let y = y_of(millis);
+        let text = format!("{} ms", number(millis, 0));
         elements.extend([line(y, "#dde1e6"), label(LEFT - 8.0, y + 4.0, "end", &text)]);
     }
     elements.push(line(y_of(LIMIT_MS), "#d1242f"));

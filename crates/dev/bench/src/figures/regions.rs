@@ -152,7 +152,8 @@ mod tests {
 
     /// Renders the CPU ratio at 255 offered writes per second, given the rates that were served.
     fn cpu_cell(ours: &[f64], base: &[f64]) -> String {
-        let (mut results, row) = (Results::default(), THREE_TLS.1);
+        let mut results = Results::default();
+        let row = THREE_TLS.1;
         results.add(row, WRITE_RATE, [ours, base]);
         results.add(row, CPU_PER_WRITE, [&[3.0, 4.0, 5.0], &[10.0; 3]]);
         cell(&results, row, CPU_PER_WRITE, Cell::SustainedRatio)
@@ -160,7 +161,8 @@ mod tests {
 
     #[test]
     fn cpu_is_compared_only_at_a_load_that_both_servers_sustain() {
-        let (full, behind) = ([255.0, 254.0, 253.0], [255.0, 252.0, 230.0]);
+        let full = [255.0, 254.0, 253.0];
+        let behind = [255.0, 252.0, 230.0];
         assert_eq!(cpu_cell(&full, &full), "0.40 (0.30 to 0.50)");
         assert_eq!(cpu_cell(&full, &behind), "etcd fell behind");
         assert_eq!(cpu_cell(&behind, &full), "Stele fell behind");

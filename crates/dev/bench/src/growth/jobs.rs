@@ -98,7 +98,8 @@ static WATCHERS: &[Probe] = &[
 
 static USERS: &[Probe] = &[
     probe!(request "log in", |p| {
-        let (name, password) = (USER.into(), USER.into());
+        let name = USER.into();
+        let password = USER.into();
         p.client.authenticate(pb::AuthenticateRequest { name, password }).await?
     }),
     probe!(request "get a user", |p| p.admin.user_get(pb::AuthUserGetRequest { name: USER.into() }).await?),

@@ -19,7 +19,8 @@ pub(super) async fn serve_queue(
     population: &Population,
     take_and_release: impl AsyncFn(&Client) -> Result<(), client::Error>,
 ) -> Result<(), Error> {
-    let (holder, count) = (&population.admin, population.size);
+    let holder = &population.admin;
+    let count = population.size;
     let session = Session::new(holder, LEASE_TTL_SECONDS).await?;
     let held = session.lock(LOCK).await?;
     let waiters = database::concurrently(count, count, |_| take_and_release(&population.client));
@@ -47,7 +48,8 @@ pub(super) async fn with_recipe(client: &Client) -> Result<(), client::Error> {
 
 /// Waits in a call of the Lock service.
 pub(super) async fn with_service(client: &Client) -> Result<(), client::Error> {
-    let (name, lease) = (LOCK.into(), population::grant(client, 0).await?);
+    let name = LOCK.into();
+    let lease = population::grant(client, 0).await?;
     let key = client.lock(LockRequest { name, lease }).await?.key;
     client.unlock(UnlockRequest { key }).await.map(drop)
 }

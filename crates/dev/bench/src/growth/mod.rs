@@ -94,7 +94,8 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
                 let server = binaries.builder(*side).arg("--bcrypt-cost=4").start()?;
                 runtime.block_on(measure_all(&server, dimension, size, &probes))
             };
-            let (small, large) = (costs(size)?, costs(10 * size)?);
+            let small = costs(size)?;
+            let large = costs(10 * size)?;
             for ((probe, small), large) in probes.iter().zip(small).zip(large) {
                 let row = small.and_then(|small| Ok(row(small, large?)));
                 table.add(probe.name, side.label(), 0, row);
@@ -131,10 +132,13 @@ async fn measure_all(
 }
 
 async fn measure(server: &Server, population: &Population, probe: &Probe) -> Result<Cost, Error> {
-    let (before, start) = (process::sample(server.pid())?, Instant::now());
-    let (mut runs, mut stall) = (0, None);
+    let before = process::sample(server.pid())?;
+    let start = Instant::now();
+    let mut runs = 0;
+    let mut stall = None;
     if probe.is_job {
-        (runs, stall) = (1, Some(longest_put_during(population, probe).await?));
+        runs = 1;
+        stall = Some(longest_put_during(population, probe).await?);
     }
     while !probe.is_job && start.elapsed() < REPEAT_TIME {
         (probe.run)(population).await?;

@@ -87,7 +87,8 @@ impl Population {
     pub async fn create(server: &Server, dimension: Dimension, size: usize) -> Result<Self, Error> {
         let client = database::connect(&server.endpoint()).await?;
         grant(&client, LEASE).await?;
-        let (watcher, mut watches) = (client.watcher(), Vec::new());
+        let watcher = client.watcher();
+        let mut watches = Vec::new();
         let value = database::value(1, VALUE_BYTES);
         let put = |i| client::put(database::key(PREFIX, i), value.clone());
         match dimension {
@@ -213,7 +214,8 @@ pub async fn add_user(
         perm,
     };
     client.role_grant_permission(grant).await?;
-    let (user, role) = (name.into(), name.into());
+    let user = name.into();
+    let role = name.into();
     client
         .user_grant_role(pb::AuthUserGrantRoleRequest { user, role })
         .await?;

@@ -70,8 +70,10 @@ impl ApiServer {
     /// Rewrites the next object if its mod revision is the expected one. The first eight bytes of
     /// the value tell the watchers when the write was due.
     pub fn write(&mut self, connection: &mut Connection, objects: &mut Objects, due: Duration) {
-        let (kind, object) = (&KINDS[self.kind], objects.advance(self.kind));
-        let (key, mut value) = (kind.key(object), objects.value(kind).to_vec());
+        let kind = &KINDS[self.kind];
+        let object = objects.advance(self.kind);
+        let key = kind.key(object);
+        let mut value = objects.value(kind).to_vec();
         value[..8].copy_from_slice(&(due.as_nanos() as u64).to_be_bytes());
         let expected = objects.revisions[self.kind][object];
         let txn = Txn::new()

@@ -53,11 +53,13 @@ pub fn list(
 ) -> Result<Duration, Error> {
     let due = start + interval(length).mul_f64(1.05);
     std::thread::sleep(due.saturating_duration_since(Instant::now()));
-    let (pods, begun) = (&KINDS[PODS], Instant::now());
+    let pods = &KINDS[PODS];
+    let begun = Instant::now();
     let mut connections = [endpoint.open()?];
     let stream = connections[0].begin("/etcdserverpb.KV/RangeStream");
     connections[0].send_message(stream, true, &client::get_prefix(pods.prefix));
-    let (mut buffer, mut events) = (vec![0; super::BUFFER_BYTES], Vec::new());
+    let mut buffer = vec![0; super::BUFFER_BYTES];
+    let mut events = Vec::new();
     while !events
         .drain(..)
         .any(|(_, event, _)| event != Event::Message)

@@ -83,7 +83,8 @@ struct Generator<'a> {
 impl<'a> Generator<'a> {
     fn connect(members: &[Endpoint], objects: &'a mut Objects) -> Result<Self, Error> {
         let revision = objects.revisions.iter().flatten().copied().max();
-        let (mut connections, mut servers) = (Vec::new(), Vec::new());
+        let mut connections = Vec::new();
+        let mut servers = Vec::new();
         for at in 0..KINDS.len() * API_SERVERS {
             let mut connection = members[at % API_SERVERS % members.len()].open()?;
             let kind = at / API_SERVERS;
@@ -123,7 +124,8 @@ impl<'a> Generator<'a> {
             final_events: Vec::new(),
         };
         let mut schedule = schedule.peekable();
-        let (mut buffer, mut events) = (vec![0; BUFFER_BYTES], Vec::new());
+        let mut buffer = vec![0; BUFFER_BYTES];
+        let mut events = Vec::new();
         loop {
             let next = self.send_due(&mut schedule, start.elapsed())?;
             let has_all_events = latencies.events.len() >= API_SERVERS * latencies.writes.len();
@@ -136,7 +138,8 @@ impl<'a> Generator<'a> {
             let next = next.filter(|_| self.unfinished() < MAX_UNFINISHED);
             let wait = next.map_or(MAX_WAIT, |due| due.saturating_sub(start.elapsed()));
             for at in wire::ready_within(&self.connections, wait.min(MAX_WAIT))? {
-                let (connection, server) = (&mut self.connections[at], &mut self.servers[at]);
+                let connection = &mut self.connections[at];
+                let server = &mut self.servers[at];
                 connection.receive(&mut buffer, &mut events)?;
                 for (stream, event, _) in events.drain(..) {
                     server.handle(connection, (stream, event), self.objects, &mut latencies)?;
@@ -173,7 +176,8 @@ impl<'a> Generator<'a> {
 
     /// Runs the measured period, with the compactions and the list on their own threads.
     fn measure(&mut self, endpoint: &Endpoint, length: Duration) -> Result<Outcome, Error> {
-        let (start, nodes) = (Instant::now(), self.objects.nodes);
+        let start = Instant::now();
+        let nodes = self.objects.nodes;
         std::thread::scope(|scope| {
             let compactions = scope.spawn(|| maintenance::compact(endpoint, start, length));
             let list = scope.spawn(|| maintenance::list(endpoint, nodes, start, length));

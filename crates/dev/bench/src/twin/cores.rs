@@ -98,7 +98,8 @@ fn allowed_cores(status: &str) -> Vec<String> {
 /// time of processes with a lower priority is not, because they yield to the members, unless those
 /// are among them.
 fn ticks(stat: &str, cores: &[String], counts_nice: bool) -> [f64; 2] {
-    let (mut busy, mut all) = (0.0, 0.0);
+    let mut busy = 0.0;
+    let mut all = 0.0;
     for line in stat.lines() {
         let mut words = line.split_whitespace();
         let is_allowed = words

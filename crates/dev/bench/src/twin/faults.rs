@@ -96,7 +96,8 @@ impl<'a> Injector<'a> {
     }
 
     async fn inject(&self, fault: &'a Fault, end: impl Future<Output = ()>) {
-        let (members, victims) = (self.members, fault.members.iter().copied());
+        let members = self.members;
+        let victims = fault.members.iter().copied();
         match fault.kind {
             FaultKind::Crash => {
                 join_all(victims.clone().map(|it| members.hold(it, Signal::KILL))).await;
@@ -204,7 +205,8 @@ impl<'a> Injector<'a> {
 
     fn impose_on_links(&self, active: &[&Fault]) {
         let scenario = self.members.scenario;
-        let (mut peers, mut clients) = (scenario.peer_links, scenario.client_links);
+        let mut peers = scenario.peer_links;
+        let mut clients = scenario.client_links;
         for fault in active {
             match fault.kind {
                 FaultKind::SlowPeerLinks(link) => peers = link,
@@ -231,7 +233,8 @@ impl<'a> Injector<'a> {
 
 /// Returns the caller, the target and the kind of each cut of a fault.
 fn cuts(fault: &Fault, members: usize) -> Vec<(Option<u64>, usize, Cut)> {
-    let (mut cuts, [accepted, opened]) = (Vec::new(), fault.kind.cuts());
+    let mut cuts = Vec::new();
+    let [accepted, opened] = fault.kind.cuts();
     for &victim in &fault.members {
         let from = Some(link_id(victim));
         cuts.extend(accepted.map(|cut| (None, victim, cut)));

@@ -33,7 +33,8 @@ pub fn changed_fields(scenario: &Scenario) -> Map<String, Value> {
         Ok(Value::Object(fields)) => fields,
         _ => unreachable!("a scenario is a struct of plain data"),
     };
-    let (mut changed, defaults) = (fields(scenario), Scenario::default());
+    let mut changed = fields(scenario);
+    let defaults = Scenario::default();
     let defaults = fields(&defaults);
     changed.retain(|name, value| name != "name" && defaults[name] != *value);
     changed

@@ -148,7 +148,8 @@ impl Draw {
     fn data(&mut self, it: &mut Scenario) {
         it.puts_per_s = self.near(5.0, 50.0).round();
         if self.chance(40) {
-            let (total, bytes) = (self.between(1e6, 30e6), self.between(5e3, 500e3));
+            let total = self.between(1e6, 30e6);
+            let bytes = self.between(5e3, 500e3);
             it.preload = Preload {
                 keys: rounded(total / bytes).min(2000.0) as u32,
                 bytes: bytes as u32,
@@ -250,7 +251,8 @@ impl Draw {
         }
         // A thin link cannot carry the writes once more for each watcher.
         if it.client_links.mbit == 0 && self.chance(40) {
-            let (count, member) = (self.near(1.0, 3.0) as u32, self.0.usize(..it.voters));
+            let count = self.near(1.0, 3.0) as u32;
+            let member = self.0.usize(..it.voters);
             it.watchers
                 .push(watchers(Watched::Busy, count, 0, Some(member)));
         }

@@ -264,7 +264,8 @@ pub struct Excess {
 
 impl fmt::Display for Excess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (ours, etcd) = (rounded(self.ours), rounded(self.etcd));
+        let ours = rounded(self.ours);
+        let etcd = rounded(self.etcd);
         write!(f, "{} {ours}, against {etcd}", self.harm.name())
     }
 }

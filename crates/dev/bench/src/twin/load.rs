@@ -128,8 +128,10 @@ impl<'a> Operator<'a> {
         let Some(compaction) = scenario.compaction else {
             return;
         };
-        let (known, every_s) = (scenario.known_members(), compaction.every_s);
-        let (mut previous, mut compacted) = (0, 0);
+        let known = scenario.known_members();
+        let every_s = compaction.every_s;
+        let mut previous = 0;
+        let mut compacted = 0;
         for round in 1..scenario.seconds.div_ceil(every_s) {
             sleep_until(start + seconds(round * every_s)).await;
             let current = monitor.revision.get();

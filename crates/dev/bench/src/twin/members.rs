@@ -267,7 +267,8 @@ impl<'a> Members<'a> {
     }
 
     fn builder(&self, index: usize, direct_port: u16) -> Builder {
-        let (scenario, member) = (self.scenario, &self.all[index]);
+        let scenario = self.scenario;
+        let member = &self.all[index];
         let peers = self
             .all
             .iter()

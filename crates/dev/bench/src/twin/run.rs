@@ -57,7 +57,8 @@ pub fn run(lab: &Lab, scenario: &Scenario, side: Side, logs: &Path) -> Outcome {
         Ok(Err(error)) => Outcome::incomplete(error.to_string()),
         Err(_) => Outcome::incomplete("the runner panicked".to_owned()),
     };
-    (outcome.is_saturated, outcome.busy_share) = (cores.is_saturated(), cores.average());
+    outcome.is_saturated = cores.is_saturated();
+    outcome.busy_share = cores.average();
     outcome
 }
 
@@ -123,7 +124,8 @@ impl Run<'_> {
 
     /// Returns how long it takes until every member has the newest revision.
     async fn catch_up(&self) -> Duration {
-        let (began, newest) = (Instant::now(), self.monitor.revision.get());
+        let began = Instant::now();
+        let newest = self.monitor.revision.get();
         let reached = retry(async || {
             let revisions = self.monitor.poll_all().await;
             revisions.iter().all(|it| *it >= Some(newest)).then_some(())
@@ -149,7 +151,8 @@ impl Run<'_> {
     /// applied other compactions, shows none; it counts as a failed command.
     async fn compare_members(&self) -> Option<String> {
         const INTERVAL: Duration = Duration::from_millis(200);
-        let (began, mut last) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut last = Vec::new();
         while began.elapsed() < COMPARISON_TIMEOUT {
             self.monitor.poll_all().await;
             let revision = self.monitor.revision.get();
@@ -225,7 +228,9 @@ impl Run<'_> {
             let (count, first, last) = errors
                 .entry((&it.kind, &it.error))
                 .or_insert((0, it.began, 0.0));
-            (*count, *first, *last) = (*count + 1, first.min(it.began), last.max(it.began));
+            *count = *count + 1;
+            *first = first.min(it.began);
+            *last = last.max(it.began);
         }
         outcome
             .notes
@@ -244,9 +249,11 @@ impl Run<'_> {
     }
 
     fn add_outcome_for_operators(&self, outcome: &mut Outcome) {
-        let (scenario, monitor) = (self.members.scenario, &self.monitor);
+        let scenario = self.members.scenario;
+        let monitor = &self.monitor;
         let failures = [self.operator.failures.take(), self.injector.failures.take()].concat();
-        let (alarms, exits) = (monitor.alarms.take(), monitor.exits.take());
+        let alarms = monitor.alarms.take();
+        let exits = monitor.exits.take();
         outcome.add(Harm::FailedCommands, failures.len() as f64);
         for alarm in alarms {
             outcome.add(alarm, 1.0);

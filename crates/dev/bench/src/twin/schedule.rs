@@ -76,9 +76,11 @@ impl Lab {
                 [Side::Go, Side::Ours].map(|side| self.plan(number, &scenario, side))
             })
             .fuse();
-        let (mut halves, mut room) = (BTreeMap::new(), Room::new(self.jobs));
+        let mut halves = BTreeMap::new();
+        let mut room = Room::new(self.jobs);
         std::thread::scope(|scope| {
-            let (mut waiting, mut running) = (Vec::<Run>::new(), Vec::new());
+            let mut waiting = Vec::<Run>::new();
+            let mut running = Vec::new();
             loop {
                 waiting.extend(runs.by_ref().take(LOOKAHEAD - waiting.len()));
                 if let Some(at) = waiting
@@ -141,7 +143,8 @@ struct Room {
 
 impl Room {
     fn new(max_runs: usize) -> Self {
-        let (meter, steps) = (Meter::start(), VecDeque::from([(0.0, 0.0)]));
+        let meter = Meter::start();
+        let steps = VecDeque::from([(0.0, 0.0)]);
         Self {
             max_runs,
             meter,

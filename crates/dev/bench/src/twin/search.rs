@@ -69,7 +69,8 @@ impl fmt::Display for Summary {
         for (name, count) in &self.trade_offs {
             writeln!(f, "accepted trade-off in {count} of the scenarios: {name}")?;
         }
-        let (findings, undecided) = (self.findings.len(), self.undecided.len());
+        let findings = self.findings.len();
+        let undecided = self.undecided.len();
         write!(
             f,
             "{} decided, {findings} of them with a finding; {undecided} undecided",
@@ -114,7 +115,8 @@ impl Lab {
         scenarios: impl Iterator<Item = Scenario>,
         shrink_time: Duration,
     ) -> Result<Summary, Error> {
-        let (mut summary, mut suspects) = (Summary::default(), Vec::new());
+        let mut summary = Summary::default();
+        let mut suspects = Vec::new();
         let mut saves = Vec::new();
         self.run_all(scenarios, |_, scenario, pair| {
             let verdict = judge::judge(&scenario, std::slice::from_ref(&pair));
@@ -274,7 +276,8 @@ mod tests {
     /// leases, and how many of them ran. `None` is a saturated one.
     fn repeat(faults: &str, lost: &[Option<u32>]) -> (Verdict, usize) {
         let scenarios = file::parse(&format!("- {{faults: {faults}}}")).unwrap();
-        let (mut pairs, mut lost) = (vec![pair(Harm::LostLeases, 5.0, 0.0)], lost.iter());
+        let mut pairs = vec![pair(Harm::LostLeases, 5.0, 0.0)];
+        let mut lost = lost.iter();
         let verdict = confirm(&scenarios[0], &mut pairs, || {
             let lost = lost.next().unwrap();
             let mut pair = pair(Harm::LostLeases, lost.unwrap_or(0).into(), 0.0);
@@ -328,7 +331,8 @@ mod tests {
 
     #[test]
     fn clean_search_needs_forty_decided_scenarios_and_no_finding() {
-        let (mut summary, scenario) = (Summary::default(), Scenario::default());
+        let mut summary = Summary::default();
+        let scenario = Scenario::default();
         summary.add(&scenario, &Verdict::Undecided(SATURATED), 1);
         for _ in 0..MIN_DECIDED {
             assert!(!summary.is_clean());

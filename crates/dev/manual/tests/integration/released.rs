@@ -95,7 +95,8 @@ fn current() -> BTreeSet<String> {
 #[test]
 fn released_interfaces_are_kept_and_new_ones_are_recorded() {
     let text = std::fs::read_to_string(LIST).unwrap();
-    let (recorded, current) = (text.lines().map(str::to_owned).collect(), current());
+    let recorded = text.lines().map(str::to_owned).collect();
+    let current = current();
     let lost: Vec<_> = BTreeSet::difference(&recorded, &current).collect();
     assert!(lost.is_empty(), "released, but missing now: {lost:#?}");
     if std::env::var_os("STELE_RECORD").is_some() {

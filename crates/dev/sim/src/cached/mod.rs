@@ -116,7 +116,8 @@ impl CachedFs {
     /// or not.
     pub fn restart(&self) {
         let mut state = self.shared.lock();
-        (state.killed_at, state.killed) = (None, false);
+        state.killed_at = None;
+        state.killed = false;
     }
 
     /// Simulates a power failure; `seed` decides which unsynced changes survive.

@@ -192,10 +192,8 @@ impl Pages {
 
     /// Simulates a power failure.
     pub(super) fn lose(&mut self, survival: Survival, rng: &mut Rng) -> io::Result<()> {
-        let (dirty, abandoned) = (
-            std::mem::take(&mut self.dirty),
-            std::mem::take(&mut self.abandoned),
-        );
+        let dirty = std::mem::take(&mut self.dirty);
+        let abandoned = std::mem::take(&mut self.abandoned);
         let len = self.file.len()?;
         for (sector, older) in dirty.into_iter().chain(abandoned) {
             let kept = match survival {

@@ -108,7 +108,8 @@ fn directory_changes_roll_back_in_order() {
 fn renamed_directory_keeps_its_files() {
     for seed in 0..60 {
         let fixture = fixture();
-        let (new, old) = (fixture.dir.join("new"), fixture.dir.join("old"));
+        let new = fixture.dir.join("new");
+        let old = fixture.dir.join("old");
         fixture.fs.create_dir_all(&new, 0o700).unwrap();
         let file = fixture
             .fs

@@ -137,7 +137,8 @@ impl World {
     }
 
     fn attempt(&mut self, member: usize, call: Call) {
-        let (host, index) = (&self.hosts[member], self.clients.history.ops.len());
+        let host = &self.hosts[member];
+        let index = self.clients.history.ops.len();
         let process = host.process.as_ref().expect("the member accepts calls");
         let number = if self.injected_bug == InjectedBug::Ids {
             0
@@ -154,8 +155,10 @@ impl World {
             request: call.request.clone(),
             response: None,
         });
-        let (request, (abort, registration)) = (call.request.clone(), AbortHandle::new_pair());
-        let (entrant, caller) = (call.entrant(self.now), self.client());
+        let request = call.request.clone();
+        let (abort, registration) = AbortHandle::new_pair();
+        let entrant = call.entrant(self.now);
+        let caller = self.client();
         process.request(|member| async move {
             let served = Abortable::new(
                 serve(&member, &caller, &request, index, number, entrant),

@@ -30,7 +30,8 @@ impl World {
     /// Grants `count` leases at once. Their holders are late: they begin to renew when the leases
     /// are due, and continue for `renew_millis` milliseconds.
     pub fn send_lease_burst(&mut self, member: usize, count: u64, renew_millis: u64) {
-        let (ttl, due) = (BURST_TTL_MILLIS as i64 / 1000, BURST_TTL_MILLIS * MS);
+        let ttl = BURST_TTL_MILLIS as i64 / 1000;
+        let due = BURST_TTL_MILLIS * MS;
         for _ in 0..count {
             let first = due + self.rng.below(RENEW_INTERVAL);
             self.hold_lease(member, ttl, first, due + renew_millis * MS);
@@ -40,7 +41,9 @@ impl World {
 
     /// Requests a lease, to be renewed between `first` and `last` microseconds from now.
     fn hold_lease(&mut self, member: usize, ttl: i64, first: u64, last: u64) {
-        let (now, lease, caller) = (self.now, self.clients.leases + 1, self.client());
+        let now = self.now;
+        let lease = self.clients.leases + 1;
+        let caller = self.client();
         let Some(process) = self.listening(member) else {
             return;
         };
@@ -64,7 +67,8 @@ impl World {
             return;
         }
         self.schedule(self.now + RENEW_INTERVAL, Event::Renew { lease, until });
-        let (target, now) = (self.rng.below(self.hosts.len()), self.now);
+        let target = self.rng.below(self.hosts.len());
+        let now = self.now;
         let caller = self.client();
         let process = self.listening(target);
         let Some(process) = process.filter(|it| !it.is_diverged() && !it.member.is_quarantined())

@@ -149,7 +149,8 @@ impl World {
 
     /// Sends a put whose value is longer than usual by `padding` bytes.
     pub fn send_padded_put(&mut self, member: usize, number: u64, padding: usize) {
-        let (key, value) = (key(number), self.value() + &".".repeat(padding));
+        let key = key(number);
+        let value = self.value() + &".".repeat(padding);
         self.request(
             member,
             Request::Put {

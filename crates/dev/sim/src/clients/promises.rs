@@ -80,7 +80,8 @@ impl World {
     /// Checks that the log has no write that was refused or withdrawn, and no stale expiry.
     pub(crate) fn check_log(&self) {
         for entry in self.oracle.proposals() {
-            let (index, term) = (entry.index, entry.term);
+            let index = entry.index;
+            let term = entry.term;
             let request = InternalRaftRequest::decode(entry.data).unwrap_or_default();
             if let Some(write) = WriteId::of_entry(&request)
                 && let Some(reason) = self.clients.void_writes.get(&write)
@@ -92,7 +93,8 @@ impl World {
             if let Some(revoke) = request.lease_revoke
                 && let Some(age) = entry.term_age.filter(|age| *age < MIN_TTL)
             {
-                let (lease, millis) = (revoke.id, age / MS);
+                let lease = revoke.id;
+                let millis = age / MS;
                 return self.oracle.report_violation(format!(
                     "entry {index} expires lease {lease} only {millis} ms into term {term}"
                 ));

@@ -28,13 +28,16 @@ pub(super) fn with_auth(seed: u64) -> Script {
         script.steps.push(step);
     }
     for _ in 0..100 {
-        let (time, member) = (rng.below(RUN_MILLIS) as u64, rng.below(members + 1));
-        let (guest, kind) = (rng.below(GUEST_COUNT + 1), rng.below(3));
+        let time = rng.below(RUN_MILLIS) as u64;
+        let member = rng.below(members + 1);
+        let guest = rng.below(GUEST_COUNT + 1);
+        let kind = rng.below(3);
         let step = Step::new(time, Action::Intrude, member, guest, kind);
         script.steps.push(step);
     }
     for guest in 1..=GUEST_COUNT {
-        let (time, member) = (rng.below(RUN_MILLIS) as u64, rng.below(members));
+        let time = rng.below(RUN_MILLIS) as u64;
+        let member = rng.below(members);
         let step = Step::new(time, Action::Revoke, member, guest, 0);
         script.steps.push(step);
     }

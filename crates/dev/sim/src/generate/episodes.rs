@@ -39,7 +39,8 @@ pub(super) fn client_habits(seed: u64, members: usize) -> Vec<Step> {
 }
 
 fn lease_burst(rng: &mut Rng, time: u64, members: usize) -> Step {
-    let (count, renew_millis) = (rng.pick(&[24, 40, 64]), rng.pick(&[0, 1000, 1000]));
+    let count = rng.pick(&[24, 40, 64]);
+    let renew_millis = rng.pick(&[0, 1000, 1000]);
     Step::new(
         time,
         Action::LeaseBurst,
@@ -54,7 +55,8 @@ fn lease_burst(rng: &mut Rng, time: u64, members: usize) -> Step {
 pub(super) fn lost_quorum(rng: &mut Rng, time: u64, members: usize) -> Vec<Step> {
     let granted = time + rng.below(SCAN_MILLIS);
     let lost = granted + BURST_TTL_MILLIS + rng.below(SCAN_MILLIS / 2);
-    let (length, member) = (rng.pick(&[300, 400, 1300]), rng.below(members));
+    let length = rng.pick(&[300, 400, 1300]);
+    let member = rng.below(members);
     let mut steps = vec![
         lease_burst(rng, granted, members),
         Step::new(
@@ -84,8 +86,10 @@ pub(super) fn lost_quorum(rng: &mut Rng, time: u64, members: usize) -> Vec<Step>
 /// Returns a firewall around the leader, with many calls and the last renewals of leases while two
 /// members may believe that they lead.
 pub(super) fn firewall(rng: &mut Rng, members: usize) -> Vec<Step> {
-    let (time, member) = (fault_time(rng), rng.below(members));
-    let (length, kind) = (rng.pick(&[40, 150, 400, 1500]), rng.pick(&[0, 1, 1, 1, 2]));
+    let time = fault_time(rng);
+    let member = rng.below(members);
+    let length = rng.pick(&[40, 150, 400, 1500]);
+    let kind = rng.pick(&[0, 1, 1, 1, 2]);
     let mut steps = vec![Step::new(time, Action::Firewall, member, length, kind)];
     for _ in 0..30 {
         let time = time + rng.below(DETECTION_MILLIS);
@@ -125,7 +129,8 @@ pub(super) fn tunnel_restarts(seed: u64, members: usize) -> Vec<Step> {
 
 /// Returns a period in which a member loses large packets, and writes that need them.
 pub(super) fn lost_large_packets(rng: &mut Rng, members: usize) -> Vec<Step> {
-    let (time, length) = (fault_time(rng), rng.pick(&[300, 1200, 5000]));
+    let time = fault_time(rng);
+    let length = rng.pick(&[300, 1200, 5000]);
     let mut steps = vec![Step::new(
         time,
         Action::LargePackets,
@@ -134,7 +139,8 @@ pub(super) fn lost_large_packets(rng: &mut Rng, members: usize) -> Vec<Step> {
         rng.below(2),
     )];
     for key in 0..4 {
-        let (time, bytes) = (time + rng.below(length / 2), MAX_SMALL_PACKET_BYTES as u64);
+        let time = time + rng.below(length / 2);
+        let bytes = MAX_SMALL_PACKET_BYTES as u64;
         steps.push(Step::new(
             time,
             Action::LargePut,
@@ -149,7 +155,8 @@ pub(super) fn lost_large_packets(rng: &mut Rng, members: usize) -> Vec<Step> {
 /// Returns a partition in which a member misses more than the tail of the log holds. Reads from the
 /// WAL hang on all members when it returns, some for long enough to meet a purge.
 pub(super) fn hung_reads(rng: &mut Rng, members: usize) -> Vec<Step> {
-    let (time, length) = (fault_time(rng), rng.pick(&[60, 150, 300]));
+    let time = fault_time(rng);
+    let length = rng.pick(&[60, 150, 300]);
     let mut steps = vec![Step::new(
         time,
         Action::Isolate,
@@ -158,7 +165,8 @@ pub(super) fn hung_reads(rng: &mut Rng, members: usize) -> Vec<Step> {
         0,
     )];
     for key in 0..6 {
-        let (time, member) = (time + rng.below(length), rng.below(members));
+        let time = time + rng.below(length);
+        let member = rng.below(members);
         steps.push(Step::new(time, Action::LargePut, member, key, 4000));
     }
     for member in 0..members {
@@ -177,7 +185,8 @@ pub(super) fn hung_reads(rng: &mut Rng, members: usize) -> Vec<Step> {
 /// Returns slow or hung WALs and databases on the leader and up to two other members, together with a
 /// partial partition. Calls arrive meanwhile.
 pub(super) fn stalls_in_a_partition(rng: &mut Rng, members: usize) -> Vec<Step> {
-    let (time, leader) = (fault_time(rng), rng.below(members));
+    let time = fault_time(rng);
+    let leader = rng.below(members);
     let length = rng.pick(&[150, 300, 700, 1600]);
     // Whichever member leads moves the leadership there first.
     let transfer = |from| {
@@ -192,7 +201,8 @@ pub(super) fn stalls_in_a_partition(rng: &mut Rng, members: usize) -> Vec<Step> 
     let mut steps: Vec<Step> = (0..members).map(transfer).collect();
     steps.extend(stall(rng, time, leader, length));
     for _ in 0..rng.pick(&[0, 0, 1, 1, 2]) {
-        let (time, member) = (time - rng.below(DETECTION_MILLIS), rng.below(members));
+        let time = time - rng.below(DETECTION_MILLIS);
+        let member = rng.below(members);
         steps.extend(stall(rng, time, member, length + DETECTION_MILLIS));
     }
     let cut_time = time - TRANSFER_MILLIS / 2 + rng.pick(&[0, 0, length / 2]);
@@ -207,7 +217,8 @@ pub(super) fn stalls_in_a_partition(rng: &mut Rng, members: usize) -> Vec<Step> 
         ));
     }
     for _ in 0..length / WRITE_INTERVAL_MILLIS {
-        let (time, key) = (time + rng.below(length), rng.below(KEY_COUNT) as u64);
+        let time = time + rng.below(length);
+        let key = rng.below(KEY_COUNT) as u64;
         // Small entries bypass an idle apply thread, but a range deletion does not.
         let action = rng.pick(&[Action::Put, Action::Put, Action::Delete, Action::Read]);
         steps.push(Step::new(time, action, rng.below(members), key, 0));
@@ -233,7 +244,8 @@ fn stall(rng: &mut Rng, time: u64, member: usize, length: u64) -> Vec<Step> {
 /// Returns the directed links that a partial partition cuts. Some links fail in one direction only.
 fn partition(rng: &mut Rng, members: usize, leader: usize) -> Vec<(usize, usize)> {
     let follower = (leader + 1 + rng.below(members - 1)) % members;
-    let (shape, one_way_percent) = (rng.below(5_usize), rng.pick(&[0, 0, 50, 100]));
+    let shape = rng.below(5_usize);
+    let one_way_percent = rng.pick(&[0, 0, 50, 100]);
     let mut links = Vec::new();
     for (a, b) in (0..members).flat_map(|a| (0..a).map(move |b| (a, b))) {
         let has = |member| a == member || b == member;
@@ -258,7 +270,9 @@ fn partition(rng: &mut Rng, members: usize, leader: usize) -> Vec<(usize, usize)
 pub(super) fn rollbacks(rng: &mut Rng, members: usize) -> Vec<Step> {
     let mut steps = Vec::new();
     for _ in 0..rng.between(2, 6) {
-        let (member, one, two) = (rng.below(members), fault_time(rng), fault_time(rng));
+        let member = rng.below(members);
+        let one = fault_time(rng);
+        let two = fault_time(rng);
         let action = rng.pick(&[Action::Stop, Action::Isolate, Action::Blackout]);
         let time = one.max(two) + rng.below(DETECTION_MILLIS);
         steps.extend([

@@ -212,7 +212,8 @@ fn with_lost_quorums(seed: u64) -> Script {
 
 /// Returns a script in which members without `--auto-join` lose volumes and get earlier ones back.
 fn with_old_volumes(seed: u64) -> Script {
-    let (mut rng, mut script) = (Rng::new(seed ^ 0x001d_7015), with_wipes(seed));
+    let mut rng = Rng::new(seed ^ 0x001d_7015);
+    let mut script = with_wipes(seed);
     script
         .steps
         .retain(|step| step.action != Action::Wipe || rng.chance(20));
@@ -232,7 +233,8 @@ fn with_large_values(seed: u64) -> Script {
     let mut script = focused_on(lag, seed);
     for step in &mut script.steps {
         if step.action == Action::Put {
-            (step.action, step.b) = (Action::LargePut, rng.between(500, 4000) as u64);
+            step.action = Action::LargePut;
+            step.b = rng.between(500, 4000) as u64;
         }
     }
     script
@@ -241,7 +243,8 @@ fn with_large_values(seed: u64) -> Script {
 /// Returns a script with large values, in which reads from the WAL hang while members return from
 /// partitions.
 fn with_hung_reads(seed: u64) -> Script {
-    let (mut rng, mut script) = (Rng::new(seed ^ 0x0004_ead5), with_large_values(seed));
+    let mut rng = Rng::new(seed ^ 0x0004_ead5);
+    let mut script = with_large_values(seed);
     for _ in 0..rng.between(2, 6) {
         let members = script.initial_members;
         script.steps.extend(episodes::hung_reads(&mut rng, members));

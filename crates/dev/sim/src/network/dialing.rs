@@ -49,10 +49,8 @@ impl Network {
 
     /// Returns whether `reader` still has a stream from `peer`.
     fn keeps_reading(&mut self, now: u64, reader: usize, peer: &Host, kind: StreamKind) -> bool {
-        let (forth, back) = (
-            peer.number * MAX_MEMBERS + reader,
-            reader * MAX_MEMBERS + peer.number,
-        );
+        let forth = peer.number * MAX_MEMBERS + reader;
+        let back = reader * MAX_MEMBERS + peer.number;
         let Some(mut incoming) = self.links[back].incoming[kind as usize].take() else {
             return false;
         };
@@ -95,7 +93,8 @@ impl Network {
     fn open_stream(&mut self, now: u64, reader: usize, writer: usize, kind: StreamKind) {
         self.number += 1;
         let number = self.number;
-        let (writer_id, reader_id) = (self.ids[writer], self.ids[reader]);
+        let writer_id = self.ids[writer];
+        let reader_id = self.ids[reader];
         self.readers
             .insert(number, StreamDecoder::new(kind, writer_id, reader_id));
         self.links[reader * MAX_MEMBERS + writer].incoming[kind as usize] = Some(Incoming {

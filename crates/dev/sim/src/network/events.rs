@@ -222,10 +222,8 @@ impl Network {
         let Some(connection) = link.connection(kind, number) else {
             return;
         };
-        let (outbox, id) = (
-            std::sync::Arc::clone(&connection.outbox),
-            connection.reader_id,
-        );
+        let outbox = std::sync::Arc::clone(&connection.outbox);
+        let id = connection.reader_id;
         if link.streams.close_failed(kind, &outbox) {
             self.notices.push((from, id, Notice::Lost));
             self.report_unreachable(now, from, to);

@@ -204,8 +204,10 @@ impl Network {
     /// Loses one in `loss` messages until `until`, and makes one address of a random member
     /// unreachable.
     pub fn disturb(&mut self, loss: u64, until: u64) {
-        (self.loss, self.loss_until) = (loss as usize, until);
-        let (member, address) = (self.rng.below(self.ids.len()), self.rng.below(2));
+        self.loss = loss as usize;
+        self.loss_until = until;
+        let member = self.rng.below(self.ids.len());
+        let address = self.rng.below(2);
         self.closed[member][address] = until;
     }
 

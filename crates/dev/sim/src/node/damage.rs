@@ -30,14 +30,16 @@ impl Damage {
     /// Flips a bit in the key or value of every copy of `record` in the file. Returns `false` if
     /// the file has none.
     pub fn inflict(&mut self, file: &Path, record: &RawKv, byte: usize) -> io::Result<bool> {
-        let (mut key, mut value) = (record.key().to_vec(), record.value().to_vec());
+        let mut key = record.key().to_vec();
+        let mut value = record.value().to_vec();
         let byte = byte % (key.len() + value.len()).max(1);
         let Some(changed) = key.iter_mut().chain(&mut value).nth(byte) else {
             return Ok(false);
         };
         *changed ^= 1;
         let pair = record.to_kv();
-        let (create, modified) = (pair.create_revision, pair.mod_revision);
+        let create = pair.create_revision;
+        let modified = pair.mod_revision;
         let corrupted = RawKv::encode(&key, create, modified, pair.version, &value, pair.lease);
         let corruption = CorruptedRecord {
             revision: modified,

@@ -134,7 +134,8 @@ impl Executor {
     /// Sets the clocks and wakes the tasks whose timers have expired.
     pub fn set_time(&self, uptime: Duration, unix_time: Duration) {
         let mut state = self.handle.state.lock();
-        (state.uptime, state.unix_time) = (uptime, unix_time);
+        state.uptime = uptime;
+        state.unix_time = unix_time;
         while let Some(timer) = state
             .timers
             .first_entry()
@@ -151,7 +152,8 @@ impl Executor {
         loop {
             let spawned = mem::take(&mut self.handle.state.lock().spawned);
             for task in spawned {
-                let (id, ready) = (self.next_id, Arc::clone(&self.ready));
+                let id = self.next_id;
+                let ready = Arc::clone(&self.ready);
                 self.next_id += 1;
                 ready.lock().insert(id);
                 self.tasks

@@ -180,7 +180,8 @@ impl Host {
         };
         let mut host = Self::new(dir, number, id, url)?;
         host.initial_cluster = format!("m{number}={}", host.url);
-        (host.existing, host.gone) = (true, true);
+        host.existing = true;
+        host.gone = true;
         Ok(host)
     }
 
@@ -311,7 +312,8 @@ impl Host {
     /// Gives a stopped initial member an empty disk. It keeps its flags, except that it joins the
     /// existing cluster.
     pub fn wipe(&mut self) -> io::Result<()> {
-        (self.existing, self.was_wiped) = (true, true);
+        self.existing = true;
+        self.was_wiped = true;
         self.replace_disk()
     }
 
@@ -320,7 +322,8 @@ impl Host {
         self.disk = self.disk.replace()?;
         self.stored_members.clear();
         self.stored_voters.clear();
-        (self.rollback, self.acknowledged_index) = (None, 0);
+        self.rollback = None;
+        self.acknowledged_index = 0;
         Ok(())
     }
 
@@ -406,7 +409,8 @@ impl Host {
         self.disk.set_nearly_full(false);
         match started {
             Ok(process) => {
-                (self.process, self.starts_nearly_full) = (Some(process), false);
+                self.process = Some(process);
+                self.starts_nearly_full = false;
                 Ok(())
             }
             Err(_) if self.disk.killed() || self.has_hit_faults() => Err(StartFailure::Fault),

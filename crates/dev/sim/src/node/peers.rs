@@ -282,7 +282,8 @@ impl Network for Peers {
         mut request: RouteRequest,
         timeout: Duration,
     ) -> PeerFuture<'a, RouteResponse> {
-        let (route, hides_claims) = (request.route, self.hides_claims);
+        let route = request.route;
+        let hides_claims = self.hides_claims;
         if route == METRICS_ROUTE {
             // Simulated members have no client ports.
             return Box::pin(std::future::ready(Err(ClientError::NoResponse)));

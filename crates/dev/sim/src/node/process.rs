@@ -73,8 +73,10 @@ impl Process {
     where
         F: Future<Output = Option<Outcome>> + Send + 'static,
     {
-        let (response, origin) = (request(Arc::clone(&self.member)), Location::caller());
-        let (outcomes, runtime) = (Arc::clone(&self.outcomes), self.executor.handle.clone());
+        let response = request(Arc::clone(&self.member));
+        let origin = Location::caller();
+        let outcomes = Arc::clone(&self.outcomes);
+        let runtime = self.executor.handle.clone();
         let watchdog = async move {
             // With separate sleeps, a pause of the process uses up only one of them.
             for _ in 0..MAX_TIMEOUTS_PER_CALL {
@@ -136,7 +138,8 @@ impl Process {
     /// Returns a description of the queue sizes if one exceeds its bound.
     pub(crate) fn excess(&self) -> Option<String> {
         let log = self.member.node().status().log_bytes;
-        let (batches, pending) = (self.apply.waiting(), self.member.backend().pending_bytes());
+        let batches = self.apply.waiting();
+        let pending = self.member.backend().pending_bytes();
         // Raft cannot discard unapplied entries, and each snapshot request also counts as a batch.
         let is_excess = log > MAX_LOG_BYTES && !self.apply.is_paused()
             || batches > MAX_APPLYING_ENTRIES + 8

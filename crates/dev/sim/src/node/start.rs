@@ -217,7 +217,8 @@ pub(super) fn start(
         observer: Some(Arc::clone(probe) as _),
     };
     let shortcuts = settings.raft.shortcuts;
-    let (mut watching, mut raft) = (None, None);
+    let mut watching = None;
+    let mut raft = None;
     let loaded = Loaded::open(boot, &config, settings, env, &mut |store| {
         probe.opened(store.store());
         let (hub, steps) =
@@ -332,7 +333,8 @@ fn extension_settings(
     start: &StartParams<'_>,
     auto_join: Option<Started>,
 ) -> standard_extensions::Settings {
-    let (ms, random) = (Duration::from_millis, start.flags.random);
+    let ms = Duration::from_millis;
+    let random = start.flags.random;
     let auth_file = &config.initial_auth_file;
     standard_extensions::Settings {
         integrity: integrity::Settings {

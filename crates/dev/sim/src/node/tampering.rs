@@ -39,7 +39,8 @@ pub struct VolumeCopy(Vec<(PathBuf, Vec<u8>)>);
 impl Host {
     /// Copies the files, as a kill would leave them.
     pub fn copy_volume(&self) -> io::Result<VolumeCopy> {
-        let (mut files, mut dirs) = (Vec::new(), vec![self.dirs.root.clone()]);
+        let mut files = Vec::new();
+        let mut dirs = vec![self.dirs.root.clone()];
         while let Some(dir) = dirs.pop() {
             // The simulated disk rejects all calls once an injected crash has triggered.
             for entry in disk::RealFs.read_dir(&dir)? {
@@ -96,7 +97,8 @@ impl Host {
 
     /// Copies the current WAL.
     pub fn copy_log(&self) -> Option<LogCopy> {
-        let (fs, dir) = (&disk::RealFs, &self.dirs.wal);
+        let fs = &disk::RealFs;
+        let dir = &self.dirs.wal;
         let snapshot = wal::valid_snapshots(fs, dir).ok()?.pop()?;
         let log = wal::read_only(fs, dir, &snapshot).ok()?;
         let mut names: Vec<String> = fs
@@ -119,7 +121,9 @@ impl Host {
     /// Restores an older log, but only if the stopped member can detect that it is older. Returns
     /// whether it did.
     pub fn restore_log(&self, copy: &LogCopy) -> io::Result<bool> {
-        let (fs, dir, index) = (&self.disk, &self.dirs.wal, self.stored_index());
+        let fs = &self.disk;
+        let dir = &self.dirs.wal;
+        let index = self.stored_index();
         if copy.last >= index || self.dirs.local_state(fs).snapshot_ahead == Some(index) {
             return Ok(false);
         }

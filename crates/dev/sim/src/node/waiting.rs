@@ -54,7 +54,8 @@ impl Queries {
     fn made_up_status(&self, url: &str) -> Option<RouteResponse> {
         let listed = membership::InitialCluster::parse(self.assumes_empty.as_ref()?).ok()?;
         let (name, _) = listed.iter().find(|(_, urls)| urls[0].to_string() == url)?;
-        let (id, token) = (crate::oracle::hash(url.as_bytes()), super::host::TOKEN);
+        let id = crate::oracle::hash(url.as_bytes());
+        let token = super::host::TOKEN;
         Some(routes::json(format!(
             r#"{{"state":"empty","name":"{name}","id":{id},"initial_cluster":"{listed}","token":"{token}"}}"#
         )))
@@ -96,10 +97,8 @@ impl Host {
         let config = start::config(&self.start_params(now, &flags, bug)).expect("valid flags");
         let executor = Executor::new(self.clocks.unix_time(now));
         let runtime: Arc<dyn Runtime> = Arc::new(executor.handle.clone());
-        let (peers, announcement) = (
-            Arc::new(Peers::new(&runtime, &self.garbler, false)),
-            Announcement::starting(),
-        );
+        let peers = Arc::new(Peers::new(&runtime, &self.garbler, false));
+        let announcement = Announcement::starting();
         let env = Environment {
             fs: Arc::new(self.disk.clone()),
             runtime: Arc::clone(&runtime),

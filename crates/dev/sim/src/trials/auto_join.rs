@@ -17,7 +17,9 @@ impl World {
         } else {
             roles.followers[0]
         };
-        let (load, old_id, wipes) = (Load::light(), self.hosts[wiped].id, self.report.wipes);
+        let load = Load::light();
+        let old_id = self.hosts[wiped].id;
+        let wipes = self.report.wipes;
         let mut meter = Meter::start(self);
         meter.drive(self, &load, 10 * ELECTION);
         self.lose_volume(wiped, 0, false);
@@ -42,8 +44,10 @@ impl World {
     /// The leader has a quorum but cannot dial its followers, so it could not add a replacement for a
     /// wiped member. It keeps the old ID until it can.
     pub(super) fn try_blocked_rejoin(&mut self, roles: &Roles) -> Result<(), String> {
-        let (wiped, load) = (roles.followers[0], Load::light());
-        let (old_id, mut meter) = (self.hosts[wiped].id, Meter::start(self));
+        let wiped = roles.followers[0];
+        let load = Load::light();
+        let old_id = self.hosts[wiped].id;
+        let mut meter = Meter::start(self);
         meter.drive(self, &load, 10 * ELECTION);
         for follower in &roles.followers[1..] {
             self.network
@@ -72,7 +76,8 @@ impl World {
         roles: &Roles,
         starts_first: bool,
     ) -> Result<(), String> {
-        let (member, before) = (roles.followers[0], self.report.old_volumes);
+        let member = roles.followers[0];
+        let before = self.report.old_volumes;
         self.try_rejoin(roles, false)?;
         Meter::start(self).drive(self, &Load::light(), 3 * ELECTION);
         self.put_back_volume(member, 0);
@@ -104,8 +109,10 @@ impl World {
         roles: &Roles,
         loses_quorum: bool,
     ) -> Result<(), String> {
-        let ((needed, lagging), load) = (roles.split_quorum(), Load::light());
-        let (member, io) = (needed[0], |error: std::io::Error| error.to_string());
+        let (needed, lagging) = roles.split_quorum();
+        let load = Load::light();
+        let member = needed[0];
+        let io = |error: std::io::Error| error.to_string();
         self.hold_down(&[member]);
         let copy = self.hosts[member].copy_volume().map_err(io)?;
         self.release(&[member]);

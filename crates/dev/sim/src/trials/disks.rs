@@ -37,7 +37,8 @@ impl World {
         sync_time: u64,
         variant: u64,
     ) -> Result<(), String> {
-        let (leader, follower) = (roles.leader, roles.followers[0]);
+        let leader = roles.leader;
+        let follower = roles.followers[0];
         let (slow, max_elections) = match variant {
             0 => (vec![leader], 1),
             1 => (vec![follower], 0),
@@ -47,7 +48,8 @@ impl World {
         self.slow_down(&slow, sync_time);
         let mut load = Load::light();
         if MAX_SYNCS_PER_REQUEST * sync_time < REQUEST_TIMEOUT {
-            (load.members, load.read_percent) = (roles.all(), 30);
+            load.members = roles.all();
+            load.read_percent = 30;
         }
         let mut meter = Meter::start(self);
         meter.drive(self, &load, LOAD_TIME);
@@ -85,8 +87,10 @@ impl World {
         roles: &Roles,
         variant: u64,
     ) -> Result<(), String> {
-        let (leader, (heard, unheard)) = (roles.leader, roles.split_quorum());
-        let (mut load, lead_time) = (Load::light(), 3 * ELECTION);
+        let leader = roles.leader;
+        let (heard, unheard) = roles.split_quorum();
+        let mut load = Load::light();
+        let lead_time = 3 * ELECTION;
         let until = self.now + lead_time + MAX_REPLACEMENT_TIME;
         for member in unheard {
             self.cut(*member, leader, until);
@@ -109,7 +113,8 @@ impl World {
         roles: &Roles,
         sync_time: u64,
     ) -> Result<(), String> {
-        let (leader, load) = (roles.leader, Load::light());
+        let leader = roles.leader;
+        let load = Load::light();
         let until = self.now + MAX_REPLACEMENT_TIME;
         for member in roles.split_quorum().1 {
             self.cut(*member, leader, until);
@@ -152,7 +157,8 @@ impl World {
         roles: &Roles,
         sync_time: u64,
     ) -> Result<(), String> {
-        let (hung, load) = (roles.followers[0], Load::light());
+        let hung = roles.followers[0];
+        let load = Load::light();
         self.stall_apply(roles, &[hung], MAX_REPLACEMENT_TIME + ELECTION);
         let mut meter = Meter::start(self);
         meter.drive(self, &load, ELECTION);

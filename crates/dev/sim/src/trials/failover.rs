@@ -54,7 +54,8 @@ impl World {
         fault: u64,
         variant: u64,
     ) -> Result<(), String> {
-        let (fault, is_shared) = (FAULTS[(fault % FAULT_COUNT) as usize], variant >= 2);
+        let fault = FAULTS[(fault % FAULT_COUNT) as usize];
+        let is_shared = variant >= 2;
         let victim = if variant % 2 == 1 {
             roles.leader
         } else {
@@ -81,7 +82,8 @@ impl World {
             _ => SETTLE_TIME,
         };
         let duration = shared_time + settle_time + MEASURED_TIME + DEADLINE;
-        (self.clients.impatient_percent, self.clients.deadline) = (Some(0), Some(DEADLINE));
+        self.clients.impatient_percent = Some(0);
+        self.clients.deadline = Some(DEADLINE);
         self.send_lease_grant(roles.leader, 1, 0);
         self.send_lease_grant(roles.leader, 2 + 2 * i64::from(is_shared), duration / MS);
         self.run_until(self.now + ELECTION);
@@ -95,7 +97,8 @@ impl World {
         self.send_padded_put(others[0], 0, load.padding);
         Meter::start(self).drive(self, &load, shared_time);
         self.release(&others);
-        let (settled, before) = (self.now + settle_time, self.status_of(victim));
+        let settled = self.now + settle_time;
+        let before = self.status_of(victim);
         if !is_shared && matches!(fault, Fault::Crash | Fault::Firewall) {
             self.require_early_leader(victim)?;
         }
@@ -118,7 +121,8 @@ impl World {
     }
 
     fn strike(&mut self, fault: Fault, member: usize, until: u64) {
-        let (now, peers) = (self.now, 0..self.hosts.len());
+        let now = self.now;
+        let peers = 0..self.hosts.len();
         match fault {
             Fault::Isolated => self.isolate(member, until),
             Fault::CannotSend => peers.for_each(|peer| self.cut(member, peer, until)),
@@ -147,11 +151,13 @@ impl World {
     }
 
     fn require_full_service(&mut self, load: &Load) -> Result<(), String> {
-        let (start, mut meter) = (self.now, Meter::start(self));
+        let start = self.now;
+        let mut meter = Meter::start(self);
         meter.drive(self, load, MEASURED_TIME);
         self.run_until(self.now + DEADLINE - load.interval);
         let served = self.clients.served_calls.iter();
-        let (served, sent) = (served.filter(|began| **began >= start).count(), meter.sent);
+        let served = served.filter(|began| **began >= start).count();
+        let sent = meter.sent;
         if served < sent {
             return Err(format!("only {served} of {sent} calls are served"));
         }

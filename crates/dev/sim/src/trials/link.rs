@@ -26,7 +26,8 @@ impl World {
         roles: &Roles,
         bytes_per_milli: u64,
     ) -> Result<(), String> {
-        let (follower, rate) = (roles.followers[0], bytes_per_milli.max(1));
+        let follower = roles.followers[0];
+        let rate = bytes_per_milli.max(1);
         let mut load = Load::heavy();
         self.hold_down(&[follower]);
         Meter::start(self).drive(self, &load, MISSED_WRITES * load.interval);
@@ -39,7 +40,8 @@ impl World {
         self.network.limit_bandwidth(follower, rate, UNTIL_HEALED);
         self.release(&[follower]);
 
-        let (mut meter, before) = (Meter::start(self), self.report.transfers);
+        let mut meter = Meter::start(self);
+        let before = self.report.transfers;
         let snapshots = |world: &World| world.report.transfers - before;
         // A follower without pre-vote may force an election, which voids the snapshot on its way.
         let has_too_many = |world: &World, meter: &Meter| {

@@ -100,10 +100,8 @@ impl Meter {
         } else {
             Some(world.rng.pick(&load.members))
         };
-        let (key, reads) = (
-            world.rng.below(KEY_COUNT),
-            world.rng.chance(load.read_percent),
-        );
+        let key = world.rng.below(KEY_COUNT);
+        let reads = world.rng.chance(load.read_percent);
         match member {
             Some(member) if reads => world.send_read(member, false, 0),
             Some(member) => world.send_padded_put(member, key, load.padding),
@@ -123,7 +121,8 @@ impl Meter {
         while self.served(world) < self.sent && world.now < deadline {
             world.run_until(world.now + ELECTION);
         }
-        let (served, sent) = (self.served(world), self.sent);
+        let served = self.served(world);
+        let sent = self.sent;
         tracing::info!(
             served,
             sent,
@@ -142,10 +141,8 @@ impl Meter {
 
     /// Fails if more than `max` leaders have been elected, or if their elections took too many terms.
     pub fn limit_elections(&self, world: &World, max: usize) -> Result<(), String> {
-        let (won, terms) = (
-            world.oracle.elections() - self.elections,
-            self.new_terms(world),
-        );
+        let won = world.oracle.elections() - self.elections;
+        let terms = self.new_terms(world);
         if won > max || terms > max as u64 * MAX_TERMS_PER_ELECTION {
             return Err(format!(
                 "{won} leaders are elected in {terms} new terms, where {max} are allowed"

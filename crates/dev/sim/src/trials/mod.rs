@@ -78,7 +78,8 @@ impl World {
     }
 
     fn run_trial(&mut self, step: Step, roles: &Roles) -> Result<(), String> {
-        let (a, b) = (step.a, step.b);
+        let a = step.a;
+        let b = step.b;
         match step.action {
             Action::TrySlowDisks => self.try_slow_disks(roles, a * MS, b),
             Action::TrySlowElection => self.try_slow_election(roles, a * MS),
@@ -114,7 +115,8 @@ impl World {
 
     /// Returns the current roles, if there is a leader with followers.
     pub fn roles(&mut self) -> Option<Roles> {
-        let (leader, voters) = (self.leader()?, self.oracle.conf_state().voters);
+        let leader = self.leader()?;
+        let voters = self.oracle.conf_state().voters;
         let followers = self.hosts.iter().filter(|host| voters.contains(&host.id));
         let mut followers: Vec<usize> = followers.map(|host| host.number).collect();
         followers.retain(|member| *member != leader);

@@ -14,8 +14,10 @@ const MAX_RECOVERY_TIME: u64 = 20 * ELECTION;
 impl World {
     /// The follower catches up although its entries cannot be read, and the others keep serving.
     pub(super) fn try_hung_read(&mut self, roles: &Roles, is_needed: bool) -> Result<(), String> {
-        let ((needed, spare), heavy) = (roles.split_quorum(), Load::heavy());
-        let (follower, load) = (needed[0], Load::light());
+        let (needed, spare) = roles.split_quorum();
+        let heavy = Load::heavy();
+        let follower = needed[0];
+        let load = Load::light();
         self.hold_down(&[follower]);
         Meter::start(self).drive(self, &heavy, MISSED_WRITES * heavy.interval);
         for host in &mut self.hosts {

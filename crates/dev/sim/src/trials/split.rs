@@ -15,7 +15,8 @@ const DETECTION_TIME: u64 = 30 * ELECTION;
 impl World {
     /// Both sides report the split and keep serving. The report ends when the other side stops.
     pub(super) fn try_split(&mut self, roles: &Roles) -> Result<(), String> {
-        let (ours, theirs) = (roles.leader, roles.followers[0]);
+        let ours = roles.leader;
+        let theirs = roles.followers[0];
         let script = Script {
             seed: self.rng.bits(),
             initial_members: self.initial_members,

@@ -32,7 +32,8 @@ impl World {
         self.stop_tunnel(member, variant / 2, stopped + DOWNTIME);
         meter.drive(self, &load, 2 * DOWNTIME);
         self.run_until(self.now + REQUEST_TIMEOUT);
-        let (served, sent) = (meter.served(self), meter.sent);
+        let served = meter.served(self);
+        let sent = meter.sent;
         if served < sent {
             let mut ops = self.clients.history.ops.iter();
             let last = ops.rfind(|op| op.response.is_none());

@@ -19,7 +19,8 @@ impl World {
 
     /// The member catches up under writes, also as one of two voters, and then votes again.
     pub(super) fn try_wipe(&mut self, roles: &Roles, changes: u64) -> Result<(), String> {
-        let ((needed, spare), load) = (roles.split_quorum(), Load::light());
+        let (needed, spare) = roles.split_quorum();
+        let load = Load::light();
         let wiped = needed[0];
         Meter::start(self).drive(self, &load, 10 * ELECTION);
         self.require_wipe(wiped, changes)?;
@@ -49,7 +50,8 @@ impl World {
         roles: &Roles,
         changes: u64,
     ) -> Result<(), String> {
-        let ((needed, lagging), load) = (roles.split_quorum(), Load::light());
+        let (needed, lagging) = roles.split_quorum();
+        let load = Load::light();
         let wiped = needed[0];
         self.hold_down(lagging);
         let mut meter = Meter::start(self);

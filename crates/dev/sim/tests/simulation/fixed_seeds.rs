@@ -393,7 +393,8 @@ fn interrupted_seeding_enables_one_file_and_lets_no_intruder_in() {
 fn every_fault_and_safeguard_is_exercised() {
     /// Number of seeds within which a goal's scripts must reach it.
     const MAX_SEEDS: u64 = 60;
-    let (mut open, mut missed) = (Goal::all(), Vec::new());
+    let mut open = Goal::all();
+    let mut missed = Vec::new();
     while let Some(goal) = open.first().copied() {
         let is_reached = (0..MAX_SEEDS).any(|seed| {
             let script = goal.script(seed);

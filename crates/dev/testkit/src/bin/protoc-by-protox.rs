@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let (mut includes, mut files, mut output) = (Vec::new(), Vec::new(), PathBuf::new());
+    let mut includes = Vec::new();
+    let mut files = Vec::new();
+    let mut output = PathBuf::new();
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {

@@ -71,12 +71,11 @@ fn read_body(pairs: &[(&str, KeyState)]) -> ResponseBody {
 /// Returns a valid history: puts of `a` and `b`, an unacknowledged put of `a`, a swap of both, and
 /// reads.
 fn valid_history() -> History {
-    let (a2, b3) = (pair("a-1", 2, 2, 1), pair("b-1", 3, 3, 1));
-    let (a4, a5, b5) = (
-        pair("a-2", 2, 4, 2),
-        pair("a-3", 2, 5, 3),
-        pair("b-3", 3, 5, 2),
-    );
+    let a2 = pair("a-1", 2, 2, 1);
+    let b3 = pair("b-1", 3, 3, 1);
+    let a4 = pair("a-2", 2, 4, 2);
+    let a5 = pair("a-3", 2, 5, 3);
+    let b5 = pair("b-3", 3, 5, 2);
     let swap = Request::Swap {
         expects: vec![("a".to_owned(), 4), ("b".to_owned(), 3)],
         writes: vec![

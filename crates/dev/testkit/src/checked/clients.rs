@@ -151,11 +151,10 @@ pub(super) async fn bank(mut worker: Worker) -> Record {
         let Some(pairs) = read_accounts(&mut worker, false).await else {
             continue;
         };
-        let (from, to) = (
-            worker.rng.below(ACCOUNT_COUNT),
-            worker.rng.below(ACCOUNT_COUNT),
-        );
-        let (from, to) = (account(&worker, from), account(&worker, to));
+        let from = worker.rng.below(ACCOUNT_COUNT);
+        let to = worker.rng.below(ACCOUNT_COUNT);
+        let from = account(&worker, from);
+        let to = account(&worker, to);
         if let (Some(left), Some(right)) = (pairs.get(&from), pairs.get(&to))
             && from != to
         {

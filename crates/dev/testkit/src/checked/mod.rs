@@ -275,11 +275,14 @@ impl CheckedLoad {
             self.watchers.spawn(watch);
         }
         if config.resumes_from_headers {
-            let (shared, number) = (Arc::clone(&self.shared), STREAMING_WATCHERS);
+            let shared = Arc::clone(&self.shared);
+            let number = STREAMING_WATCHERS;
             let poll = watchers::long_polling(shared, number, self.base + 1);
             self.watchers.spawn(async move { (number, poll.await) });
         }
-        let (shared, seed, base) = (Arc::clone(&self.shared), config.seed, self.base);
+        let shared = Arc::clone(&self.shared);
+        let seed = config.seed;
+        let base = self.base;
         let number = shared.watched.len();
         let hop = async move { (number, watchers::short_lived(shared, seed, base).await) };
         if config.progress_requests {

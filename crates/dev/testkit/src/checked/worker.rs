@@ -138,7 +138,8 @@ impl Worker {
     /// Sends a request to the current member and records the outcome. After an error, switches to
     /// the next member.
     pub(super) async fn request(&mut self, request: Request) -> Option<Response> {
-        let (sent, endpoint) = (self.shared.now(), self.endpoint);
+        let sent = self.shared.now();
+        let endpoint = self.endpoint;
         let call = send(&mut self.clients[endpoint], &request);
         let limit = if self.rng.chance(30) {
             SHORT_REQUEST_TIMEOUT

@@ -83,7 +83,8 @@ fn first_difference(
     let (Ok(a), Ok(b)) = (std::str::from_utf8(left), std::str::from_utf8(right)) else {
         return Some((String::from("(bytes)"), hex(left), hex(right)));
     };
-    let (mut a, mut b): (Vec<&str>, Vec<&str>) = (a.lines().collect(), b.lines().collect());
+    let mut a: Vec<&str> = a.lines().collect();
+    let mut b: Vec<&str> = b.lines().collect();
     if unordered {
         a.sort_unstable();
         b.sort_unstable();
@@ -100,14 +101,13 @@ fn first_difference(
         });
     }
     for index in 0..count {
-        let (l, r) = (a.get(index), b.get(index));
+        let l = a.get(index);
+        let r = b.get(index);
         if l == r {
             continue;
         }
-        let (l, r) = (
-            l.copied().unwrap_or("<end of output>"),
-            r.copied().unwrap_or("<end of output>"),
-        );
+        let l = l.copied().unwrap_or("<end of output>");
+        let r = r.copied().unwrap_or("<end of output>");
         let parsed = (serde_json::from_str(l), serde_json::from_str(r));
         // Documents that are equal but formatted differently fall through, and are shown in full.
         if let (Ok(l), Ok(r)) = parsed

@@ -218,7 +218,8 @@ impl Executor {
         let mut command = self.etcdctl.command(self.words(words));
         command.stdin(Stdio::piped());
         let mut child = command.spawn().expect("etcdctl can be started");
-        let (stdout, stderr) = (Arc::default(), Arc::default());
+        let stdout = Arc::default();
+        let stderr = Arc::default();
         let readers = vec![
             collect(child.stdout.take().expect("captured"), &stdout),
             collect(child.stderr.take().expect("captured"), &stderr),

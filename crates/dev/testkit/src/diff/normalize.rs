@@ -136,7 +136,8 @@ impl Normaliser {
         match document {
             Document::Object(mut members) => {
                 let has = |name| members.iter().any(|(known, _)| known == name);
-                let (is_lease, is_log) = (has("granted-ttl"), has("level") && has("msg"));
+                let is_lease = has("granted-ttl");
+                let is_log = has("level") && has("msg");
                 members.retain(|(name, _)| !(is_log && is_noise(name)));
                 for (name, value) in &mut members {
                     if let Document::Array(items) = value {

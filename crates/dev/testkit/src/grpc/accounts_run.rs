@@ -25,7 +25,8 @@ struct Side {
 
 impl Side {
     async fn start(binary: &Path, args: &[String]) -> Self {
-        let (binary, args) = (binary.to_path_buf(), args.to_vec());
+        let binary = binary.to_path_buf();
+        let args = args.to_vec();
         let start = move || {
             let args: Vec<&str> = args.iter().map(String::as_str).collect();
             Server::builder(binary)

@@ -129,11 +129,13 @@ impl Admin {
                 shown!(auth.user_change_password(request))
             }
             Self::UserGrantRole { user, role } => {
-                let (user, role) = ((*user).to_owned(), (*role).to_owned());
+                let user = (*user).to_owned();
+                let role = (*role).to_owned();
                 shown!(auth.user_grant_role(pb::AuthUserGrantRoleRequest { user, role }))
             }
             Self::UserRevokeRole { name, role } => {
-                let (name, role) = ((*name).to_owned(), (*role).to_owned());
+                let name = (*name).to_owned();
+                let role = (*role).to_owned();
                 shown!(auth.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }))
             }
             _ => unreachable!("dispatched by `execute`"),
@@ -217,7 +219,8 @@ impl Admin {
     }
 
     async fn concurrency(&self, clients: &mut Clients) -> Result<RenderedResponse, Status> {
-        let (locks, elections) = (&mut clients.locks, &mut clients.elections);
+        let locks = &mut clients.locks;
+        let elections = &mut clients.elections;
         Ok(match self {
             Self::Lock { name, lease } => shown!(locks.lock(lock::LockRequest {
                 name: name.clone(),

@@ -25,7 +25,8 @@ impl RenderedResponse {
 
     /// Returns the first pair of lines in which two responses differ.
     pub fn first_difference(&self, other: &Self) -> Option<(String, String)> {
-        let (mut left, mut right) = (self.0.lines(), other.0.lines());
+        let mut left = self.0.lines();
+        let mut right = other.0.lines();
         loop {
             match (left.next(), right.next()) {
                 (None, None) => return None,

@@ -79,11 +79,14 @@ pub async fn run_list(left: &Path, right: &Path, requests: &[Request]) -> Option
             server
         })
     };
-    let (left, right) = (start(left), start(right));
+    let left = start(left);
+    let right = start(right);
     let left = left.await.expect("the left server starts");
     let right = right.await.expect("the right server starts");
-    let (mut ours, mut theirs) = (Clients::new(&left.url()), Clients::new(&right.url()));
-    let (mut our_watch, mut their_watch) = (WatchLog::open(&ours), WatchLog::open(&theirs));
+    let mut ours = Clients::new(&left.url());
+    let mut theirs = Clients::new(&right.url());
+    let mut our_watch = WatchLog::open(&ours);
+    let mut their_watch = WatchLog::open(&theirs);
     for (index, request) in requests.iter().enumerate() {
         let (l, r) = tokio::join!(
             request.send(&mut ours, &mut our_watch),

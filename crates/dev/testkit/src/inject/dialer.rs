@@ -39,7 +39,8 @@ fn diagnosed_inode((local, remote): (u16, u16)) -> Option<String> {
     let ports = [local.to_be_bytes(), remote.to_be_bytes()].concat();
     let id = [&ports[..], &LOOPBACK, &LOOPBACK, &[0; 4], &NO_COOKIE];
     let request = [&header.concat()[..], &IPV4_TCP, &ALL_STATES, &id.concat()].concat();
-    let (family, protocol) = (AddressFamily::NETLINK, Some(netlink::SOCK_DIAG));
+    let family = AddressFamily::NETLINK;
+    let protocol = Some(netlink::SOCK_DIAG);
     let socket =
         net::socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol).ok()?;
     let mut response = [0; 512];

@@ -304,7 +304,8 @@ impl Faults {
 
     /// Queues a chunk on a link, and returns when its transmission starts and when it arrives.
     fn transmit(&mut self, receiver: Receiver, bytes: usize) -> (Instant, Instant) {
-        let (now, shape) = (Instant::now(), self.shape_of(receiver));
+        let now = Instant::now();
+        let shape = self.shape_of(receiver);
         let nanos = (bytes as u64 * 1_000_000_000).checked_div(shape.bytes_per_second);
         let busy_until = self.busy_until.entry(receiver).or_insert(now);
         let start = now.max(*busy_until);
@@ -630,7 +631,8 @@ mod tests {
         };
         links.set_pair_shape([0, 1], shape);
         let address = ("127.0.0.1", links.port(0));
-        let (start, mut stream) = (Instant::now(), TcpStream::connect(address).await.unwrap());
+        let start = Instant::now();
+        let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_u8(TLS_HANDSHAKE).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), TLS_HANDSHAKE);
         assert!(start.elapsed() >= 2 * round_trip);
@@ -648,7 +650,8 @@ mod tests {
         });
         // The member dials itself, so requests and responses share one link.
         links.identify(0, 0x1f);
-        let (sent, mut echoed) = (vec![7; 250_000], vec![0; 250_000]);
+        let sent = vec![7; 250_000];
+        let mut echoed = vec![0; 250_000];
         let (mut read, mut write) = stream.split();
         let start = Instant::now();
         tokio::try_join!(write.write_all(&sent), read.read_exact(&mut echoed)).unwrap();

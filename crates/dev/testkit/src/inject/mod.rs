@@ -17,7 +17,8 @@ use crate::cache;
 fn compile(name: &str, flags: &[&str]) -> PathBuf {
     let dir = cache::dir(name);
     let source = cache::workspace().join(format!("crates/dev/testkit/src/inject/{name}.c"));
-    let (path, temp) = (dir.join(name), dir.join(std::process::id().to_string()));
+    let path = dir.join(name);
+    let temp = dir.join(std::process::id().to_string());
     let output = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
         .args(["-pthread", "-O1", "-Wall", "-Werror", "-o"])
         .args([&temp, &source])

@@ -19,7 +19,8 @@ impl Spawns {
     pub fn preload(server: &mut Server) -> Self {
         static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
         let compile = || super::compile("spawns", &["-shared", "-fPIC", "-ldl"]);
-        let (library, dir) = (LIBRARY.get_or_init(compile), server.home().to_owned());
+        let library = LIBRARY.get_or_init(compile);
+        let dir = server.home().to_owned();
         server.set_env("LD_PRELOAD", &library.to_string_lossy());
         server.set_env("SPAWNS_DIR", &dir.to_string_lossy());
         Self { dir }

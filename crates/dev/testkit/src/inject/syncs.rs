@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn faults_apply_to_both_kinds_of_sync_and_only_to_the_named_file() {
-        let (dir, delay) = (tempfile::tempdir().unwrap(), Duration::from_millis(300));
+        let dir = tempfile::tempdir().unwrap();
+        let delay = Duration::from_millis(300);
         let faults = SyncFaults::new(dir.path());
         for conversion in ["conv=fsync", "conv=fdatasync"] {
             let mut sync = faults.launcher();

@@ -43,7 +43,8 @@ impl Collector {
         let address = listener.local_addr().expect("a listener has an address");
         let received = Received::default();
         let stop = CancellationToken::new();
-        let (all, stopped) = (Arc::clone(&received), stop.clone());
+        let all = Arc::clone(&received);
+        let stopped = stop.clone();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()

@@ -84,7 +84,8 @@ impl Zone {
             reply.answers.push(record);
         };
         let kind: u16 = question.qtype.into();
-        let (address, services) = (self.hosts.get(&name), self.services.get(&name));
+        let address = self.hosts.get(&name);
+        let services = self.services.get(&name);
         let pointers = self.pointers.get(&name);
         match kind {
             1 => address.iter().for_each(|ip| add(RData::A(A::from(**ip)))),
@@ -169,11 +170,13 @@ impl DnsServer {
         std::fs::write(home.path().join("hosts"), hosts + "\n" + &zone.hosts_file)?;
         let stop = Arc::new(AtomicBool::new(false));
         let datagrams = {
-            let (zone, stop) = (zone.clone(), Arc::clone(&stop));
+            let zone = zone.clone();
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || serve_datagrams(&zone, &udp, &stop))
         };
         let streams = {
-            let (zone, stop) = (zone.clone(), Arc::clone(&stop));
+            let zone = zone.clone();
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || serve_streams(&zone, &tcp, &stop))
         };
         Ok(Self {

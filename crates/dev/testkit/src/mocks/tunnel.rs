@@ -34,7 +34,8 @@ impl Tunnels {
             ..ClientOptions::default()
         };
         let tls = ClientTls::new(files, &Protocol::default(), options).expect("good certificates");
-        let (mut tasks, mut ports) = (Vec::new(), Vec::new());
+        let mut tasks = Vec::new();
+        let mut ports = Vec::new();
         for server in &mut cluster.servers {
             let port = Port::reserve();
             let listener = TcpListener::bind(("127.0.0.1", port.number())).await;
@@ -53,7 +54,8 @@ impl Tunnels {
 
 async fn listen(listener: TcpListener, to: String, tls: ClientTls) {
     while let Ok((client, _)) = listener.accept().await {
-        let (to, tls) = (to.clone(), tls.clone());
+        let to = to.clone();
+        let tls = tls.clone();
         tokio::spawn(async move {
             // The client sees a failure as a closed connection.
             let _ = forward(client, &to, &tls).await;

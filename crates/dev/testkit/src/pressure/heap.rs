@@ -28,7 +28,8 @@ pub fn current(pid: u32) -> u64 {
 /// Waits until the heap has stopped shrinking and is at most `expected`, and returns it. On timeout
 /// it returns the last sample.
 pub(super) fn settled(pid: u32, expected: Option<u64>) -> u64 {
-    let (start, mut previous) = (Instant::now(), current(pid));
+    let start = Instant::now();
+    let mut previous = current(pid);
     loop {
         std::thread::sleep(SETTLE_INTERVAL);
         let heap = current(pid);

@@ -56,7 +56,8 @@ pub(super) async fn prefix_delete(target: &Target) -> Result<Vec<Ending>, Ending
 }
 
 pub(super) async fn large_event(target: &Target) -> Result<Vec<Ending>, Ending> {
-    let (mut kv, put) = (target.clients().kv, setup::put("event", LARGE_VALUE_BYTES));
+    let mut kv = target.clients().kv;
+    let put = setup::put("event", LARGE_VALUE_BYTES);
     (kv.put(put.clone()).await).map_err(|status| failed(&status))?;
     let watchers = Watcher::open_many(target, &WATCH_KEY, 200).await?;
     kv.put(put).await.map_err(|status| failed(&status))?;

@@ -322,10 +322,8 @@ async fn put_bursts(target: &Target) -> Result<Vec<Ending>, Ending> {
 async fn abandon_logins(target: &Target, password_bytes: usize) -> Result<Vec<Ending>, Ending> {
     // The passwords differ, because a member merges identical checks.
     let login = |number: usize| {
-        let (name, password) = (
-            ROOT.into(),
-            number.to_string() + &"x".repeat(password_bytes),
-        );
+        let name = ROOT.into();
+        let password = number.to_string() + &"x".repeat(password_bytes);
         Request::new(
             "Auth/Authenticate",
             &pb::AuthenticateRequest { name, password },

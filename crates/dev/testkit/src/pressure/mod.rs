@@ -92,7 +92,8 @@ impl Outcome {
     pub fn violations(&self) -> Vec<String> {
         let mut found = Vec::new();
         if let Some(limit) = self.limit().filter(|limit| self.peak > *limit) {
-            let (peak, limit) = (self.peak >> 20, limit >> 20);
+            let peak = self.peak >> 20;
+            let limit = limit >> 20;
             found.push(format!("the peak heap was {peak} MiB, above {limit} MiB"));
         }
         if let Some(first) = self.errors.first() {
@@ -135,7 +136,8 @@ pub fn measure(
 
     let modest =
         (!loads.iter().any(|load| load.runs_alone())).then(|| ModestClient::start(&target));
-    let (before, sampler) = (heap::current(pid), heap::PeakSampler::start(pid));
+    let before = heap::current(pid);
+    let sampler = heap::PeakSampler::start(pid);
     let endings = runtime.block_on(run_all(&target, loads));
     // This closes the connections that the loads have left open.
     drop(runtime);

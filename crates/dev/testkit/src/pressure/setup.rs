@@ -83,7 +83,8 @@ pub(super) fn put(key: &'static str, bytes: usize) -> pb::PutRequest {
 }
 
 pub(super) async fn log_in(clients: &mut Clients, user: &str) -> Result<String, Status> {
-    let (name, password) = (user.into(), user.into());
+    let name = user.into();
+    let password = user.into();
     let request = pb::AuthenticateRequest { name, password };
     Ok(clients.auth.authenticate(request).await?.into_inner().token)
 }
@@ -122,7 +123,8 @@ async fn enable_auth(clients: &mut Clients) -> Result<(), Status> {
         };
         clients.auth.user_add(user).await?;
     }
-    let (user, role) = (ROOT.into(), ROOT.into());
+    let user = ROOT.into();
+    let role = ROOT.into();
     let grant = pb::AuthUserGrantRoleRequest { user, role };
     clients.auth.user_grant_role(grant).await?;
     clients.auth.auth_enable(pb::AuthEnableRequest {}).await?;

@@ -137,10 +137,8 @@ pub(super) async fn steady_readers(target: &Target, event: Event) -> Result<Vec<
         Request::new("KV/Range", &all),
         Request::new("KV/DeleteRange", &delete),
     ]);
-    let (connection, mut calls) = (
-        Connection::open(target, Backpressure::StreamWindow).await?,
-        Vec::new(),
-    );
+    let connection = Connection::open(target, Backpressure::StreamWindow).await?;
+    let mut calls = Vec::new();
     for request in requests {
         let mut call = connection.start(request).await?;
         call.read(1).await;

@@ -107,7 +107,8 @@ impl ControlPlane {
     fn late_failures(&self, fault: Fault, is_on_leader: bool) -> usize {
         let victim = (self.recover() + usize::from(!is_on_leader)) % self.cluster.servers.len();
         let id = self.runtime.block_on(self.cluster.member_id(victim));
-        let (links, syncs) = (self.cluster.links(), self.cluster.servers[victim].syncs());
+        let links = self.cluster.links();
+        let syncs = self.cluster.servers[victim].syncs();
         match fault {
             Fault::Isolated => links.isolate(victim, id, Cut::Stall),
             Fault::HungDisk => syncs.hang("member"),
@@ -137,7 +138,8 @@ impl ControlPlane {
         let leader = self.recover();
         self.runtime
             .block_on(self.cluster.links().close_port(leader));
-        let (killed, gap) = (Instant::now(), OnceLock::new());
+        let killed = Instant::now();
+        let gap = OnceLock::new();
         self.cluster.servers[leader].kill();
         thread::scope(|scope| {
             while gap.get().is_none() && killed.elapsed() < TIMEOUT {

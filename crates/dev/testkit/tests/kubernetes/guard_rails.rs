@@ -105,7 +105,8 @@ fn a_cluster_full_of_history_becomes_writable_without_a_command() {
     // However slow the machine is, the API server does not compact before the alarm.
     let api = ApiServer::start(&tools, &[etcd.url()], &["--etcd-compaction-interval=1h"]);
     api.create(CONFIG_MAPS, &config_map("busy", 0));
-    let (mut connection, busy) = (api.connect(), format!("{CONFIG_MAPS}/busy"));
+    let mut connection = api.connect();
+    let busy = format!("{CONFIG_MAPS}/busy");
     let mut bytes = 900_000;
     eventually("a compaction during the alarm", || {
         bytes += 1;

@@ -88,7 +88,8 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             "Authentication is not enabled, so existing passwords are neither checked nor changed.";
         writeln!(ctl.call.err, "{warning}")?;
     }
-    let (count, is_dry_run) = (changes.len(), ctl.flag(&DRY_RUN));
+    let count = changes.len();
+    let is_dry_run = ctl.flag(&DRY_RUN);
     let mut own_new_password = None;
     for change in changes {
         if !is_dry_run && let Some(password) = own_new_password.take() {
@@ -127,7 +128,8 @@ async fn read_accounts(client: &Client) -> Result<Accounts, Error> {
     let mut accounts = Accounts::default();
     for name in client.user_list(pb::AuthUserListRequest {}).await?.users {
         let user = client.user_get(pb::AuthUserGetRequest { name: name.clone() });
-        let (login, roles) = (Login::Unknown, user.await?.roles.into_iter().collect());
+        let login = Login::Unknown;
+        let roles = user.await?.roles.into_iter().collect();
         accounts.users.insert(name, User { login, roles });
     }
     let roles = client.role_list(pb::AuthRoleListRequest {}).await?.roles;

@@ -91,7 +91,8 @@ pub(super) fn command() -> Command {
 async fn console(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let port = u16::try_from(ctl.flag(&PORT))
         .map_err(|_| Failure::arguments("--port must be at most 65535"))?;
-    let (config, allows_edits) = (ctl.config().await?, ctl.flag(&EDIT));
+    let config = ctl.config().await?;
+    let allows_edits = ctl.flag(&EDIT);
     let upstream = Upstream::new(config, ctl.timeout())?;
     let session = upstream.session().await;
     let session = session.map_err(|error| Failure::new(exit::BAD_CONNECTION, error.message))?;
@@ -106,9 +107,11 @@ async fn console(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         let error = go_compat::os_error(&error);
         Failure::error(format!("cannot listen on 127.0.0.1:{port}: {error}"))
     })?;
-    let (guard, mut stop) = (Guard::new(allows_edits), StopSignal::new()?);
+    let guard = Guard::new(allows_edits);
+    let mut stop = StopSignal::new()?;
     // A browser sends a fragment neither to the server nor in a Referer header.
-    let (address, token) = (listener.local_addr()?, guard.token());
+    let address = listener.local_addr()?;
+    let token = guard.token();
     ctl.print_line(format_args!("http://{address}/console/#token={token}"))?;
     ctl.call.out.flush()?;
     writeln!(

@@ -176,7 +176,8 @@ impl Upstream {
 
     /// Tries one endpoint after the other, until a console responds.
     async fn send(&self, request: &Outgoing<'_>) -> Result<Response<Incoming>, Rejection> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.members.len());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let count = self.members.len();
         let mut errors = Vec::new();
         for index in (first..count).chain(0..first) {
             let is_last = request.is_edit || errors.len() + 1 == count;
@@ -191,7 +192,8 @@ impl Upstream {
                 Err(Miss::Unanswered(error)) => (error, true),
             };
             // The browser may cancel this request, so the next one must not start here again.
-            let (next, order) = ((index + 1) % count, Ordering::Relaxed);
+            let next = (index + 1) % count;
+            let order = Ordering::Relaxed;
             let _ = self.preferred.compare_exchange(index, next, order, order);
             errors.push(format!(
                 "endpoint {} {error}",

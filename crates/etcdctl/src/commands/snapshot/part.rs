@@ -58,7 +58,8 @@ impl Part {
             return Err(format!("{path} was removed or replaced by another process"));
         }
         self.fs.rename(&self.path, target).map_err(|error| {
-            let (from, to) = (self.path.display(), target.display());
+            let from = self.path.display();
+            let to = target.display();
             let error = os_error(&error);
             format!("could not rename {from} to {to} (rename {from} {to}: {error})")
         })?;
@@ -71,7 +72,8 @@ impl Part {
 
     /// The message for a failed write.
     pub fn write_error(&self, error: &io::Error) -> String {
-        let (path, error) = (self.path.display(), os_error(error));
+        let path = self.path.display();
+        let error = os_error(error);
         format!("could not write snapshot: write {path}: {error}")
     }
 }
@@ -91,7 +93,8 @@ fn has_name(fs: &dyn Fs, file: &dyn File, path: &Path) -> bool {
 
 fn open(fs: &dyn Fs, path: &Path, options: OpenOptions) -> Result<Arc<dyn File>, String> {
     fs.open(path, options).map_err(|error| {
-        let (path, error) = (path.display(), os_error(&error));
+        let path = path.display();
+        let error = os_error(&error);
         format!("could not open {path} (open {path}: {error})")
     })
 }

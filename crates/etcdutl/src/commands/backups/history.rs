@@ -28,8 +28,10 @@ pub(super) fn command() -> Command {
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
-    let (is_json, source) = (is_json(call)?, first_source(call));
-    let (key, is_prefix) = (call.args[1].clone(), call.flags.get(&PREFIX));
+    let is_json = is_json(call)?;
+    let source = first_source(call);
+    let key = call.args[1].clone();
+    let is_prefix = call.flags.get(&PREFIX);
     let decodes = call.flags.get(&DECODE);
     let matches = |found: &[u8]| found == key || is_prefix && found.starts_with(&key);
     // The events are printed as they are found, because they may not fit into memory.
@@ -74,7 +76,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 }
 
 fn to_line(event: &Event, with_value: bool) -> String {
-    let (revision, key) = (event.revision, quote_bytes(&event.kv.key));
+    let revision = event.revision;
+    let key = quote_bytes(&event.kv.key);
     let before = if event.is_time_upper_bound {
         "before "
     } else if !event.clock_error.is_zero() {

@@ -86,11 +86,13 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 
 impl Summary {
     fn new(backups: &Backups<'_>, history: &History) -> Result<Self, Error> {
-        let (mut history, end) = (history.clone(), ends(history).1);
+        let end = ends(history).1;
+        let mut history = history.clone();
         // Names do not show a corrupt manifest, so read the few on which the most depends.
         let copies = history.entries.iter().map(|entry| entry.name);
         let copies = copies.filter(|name| name.kind != Kind::Increment && *name != end);
-        let (mut last, mut damaged) = (None, Vec::new());
+        let mut last = None;
+        let mut damaged = Vec::new();
         for name in copies.chain([end]) {
             last = match Manifest::read(backups.reader.store.as_ref(), &name) {
                 Err(error) if error.damaged_object().is_some() => {
@@ -138,7 +140,8 @@ impl Summary {
             );
             title.extend(last.encrypted.then_some(", encrypted"));
         }
-        let ((fulls, increments), size) = (self.counts(), human_bytes(self.history.bytes()));
+        let (fulls, increments) = self.counts();
+        let size = human_bytes(self.history.bytes());
         let mut lines = vec![
             ("History", title),
             (
@@ -156,7 +159,8 @@ impl Summary {
             lines.extend(gap_after(Some(span.last)));
         }
         lines.extend(self.branches.iter().map(|tip| {
-            let (id, time) = (tip.branch(), format_time(tip.time));
+            let id = tip.branch();
+            let time = format_time(tip.time);
             (
                 "Branch",
                 format!(
@@ -188,7 +192,8 @@ impl Summary {
             let id = format!("{}/{}", tip.history, tip.branch());
             json!({ "id": id, "last_revision": tip.revision, "last_time": format_time(tip.time) })
         };
-        let (last, (fulls, increments)) = (self.last.as_ref(), self.counts());
+        let last = self.last.as_ref();
+        let (fulls, increments) = self.counts();
         json!({
             "id": self.history.id,
             "parent": last.and_then(|last| last.parent),

@@ -41,7 +41,9 @@ pub(super) fn command() -> Command {
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
-    let (is_json, source, flags) = (is_json(call)?, first_source(call), &call.flags);
+    let is_json = is_json(call)?;
+    let source = first_source(call);
+    let flags = &call.flags;
     let is_chosen = !source.history.is_empty();
     if flags.get(&FORCE) && (!is_chosen || flags.is_given(&OLDER_THAN)) {
         return Err(Failure::arguments(
@@ -66,7 +68,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             (true, true) => "To delete",
             (true, false) => "Deleted",
         };
-        let (history, size) = (&decision.history, human_bytes(decision.bytes));
+        let history = &decision.history;
+        let size = human_bytes(decision.bytes);
         let span = Span {
             first: history.first,
             last: history.last,

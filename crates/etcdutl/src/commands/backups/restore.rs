@@ -100,13 +100,16 @@ fn bump(call: &Invocation) -> Result<Bump, Failure> {
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
-    let (is_json, source, target) = (is_json(call)?, first_source(call), target(call)?);
+    let is_json = is_json(call)?;
+    let source = first_source(call);
+    let target = target(call)?;
     let leases = if call.flags.get(&DROP_LEASES) {
         Leases::Drop
     } else {
         Leases::Keep
     };
-    let (output, data_dir) = (call.flags.get(&OUTPUT), call.flags.get(&DATA_DIR));
+    let output = call.flags.get(&OUTPUT);
+    let data_dir = call.flags.get(&DATA_DIR);
     if output.is_empty() == data_dir.is_empty() {
         return Err(Failure::arguments(
             "backup restore requires either --output or --data-dir",
@@ -121,7 +124,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             "--{flag} requires --data-dir; with --output, pass it to 'snapshot restore' later"
         )));
     }
-    let (options, bump) = (snapshot::options(call, &source.url), bump(call)?);
+    let options = snapshot::options(call, &source.url);
+    let bump = bump(call)?;
     let other_files = if call.flags.get(&ALLOW_OTHER_FILES) {
         OtherFiles::Allow
     } else {
@@ -198,8 +202,11 @@ impl Report {
             bump,
             ..
         } = &self.outcome;
-        let (history, time) = (moment.manifest().history, format_time(moment.time));
-        let (size, leases, users) = (human_bytes(restored.bytes), restored.leases, restored.users);
+        let history = moment.manifest().history;
+        let time = format_time(moment.time);
+        let size = human_bytes(restored.bytes);
+        let leases = restored.leases;
+        let users = restored.users;
         let or_earlier = if moment.is_time_upper_bound {
             " or earlier"
         } else {
@@ -219,7 +226,8 @@ impl Report {
             ),
         ];
         if let Some(last) = moment.may_lack_until {
-            let (first, end) = (moment.revision + 1, format_time(moment.manifest().time));
+            let first = moment.revision + 1;
+            let end = format_time(moment.manifest().time);
             let text = format!(
                 "revisions {first} to {last}, which were created at unknown times before {end}"
             );
@@ -233,7 +241,8 @@ impl Report {
             lines.push(("Uncertain", text));
         }
         if restored.dropped_keys > 0 {
-            let (keys, revision) = (restored.dropped_keys, restored.revision);
+            let keys = restored.dropped_keys;
+            let revision = restored.revision;
             lines.push((
                 "Deleted",
                 format!("keys with a lease: {keys}, at revision {revision}"),

@@ -30,7 +30,8 @@ struct Verified {
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
-    let (is_json, source) = (is_json(call)?, first_source(call));
+    let is_json = is_json(call)?;
+    let source = first_source(call);
     let all: Vec<Verified> = interruptible(|interrupt| {
         let backups = Backups::open(&source, interrupt)?;
         let histories = backups.histories.iter().map(|history| {
@@ -38,10 +39,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
                 |progress: backup::read::Progress<'_>| backups.reader.verify(history, progress);
             let mut gaps = history.line().gaps();
             gaps.retain(|gap| gap.damage.is_none());
-            let (id, result) = (
-                history.id,
-                backups.track("verifying", history.bytes(), verify)?,
-            );
+            let id = history.id;
+            let result = backups.track("verifying", history.bytes(), verify)?;
             Ok(Verified { id, result, gaps })
         });
         histories.collect()
@@ -76,7 +75,9 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
 }
 
 fn lines(Verified { id, result, gaps }: &Verified, has_key: bool) -> Vec<(&'static str, String)> {
-    let (manifests, pieces, size) = (result.manifests, result.pieces, human_bytes(result.bytes));
+    let manifests = result.manifests;
+    let pieces = result.pieces;
+    let size = human_bytes(result.bytes);
     let mut lines = vec![
         ("History", id.to_string()),
         (

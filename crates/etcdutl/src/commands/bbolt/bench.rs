@@ -84,7 +84,8 @@ fn bench(call: &Invocation) -> Result<Bench, Failure> {
             "the number of iterations must be divisible by the batch size",
         ));
     }
-    let (write, read) = (flags.get(&WRITE_MODE), flags.get(&READ_MODE));
+    let write = flags.get(&WRITE_MODE);
+    let read = flags.get(&READ_MODE);
     if !["seq", "rnd", "seq-nest", "rnd-nest"].contains(&write.as_str()) {
         return Err(Failure::usage(
             "the write mode should be one of seq, rnd, seq-nest, or rnd-nest",
@@ -93,10 +94,8 @@ fn bench(call: &Invocation) -> Result<Bench, Failure> {
     if !["seq", "rnd"].contains(&read.as_str()) {
         return Err(Failure::usage(format!("invalid read mode: {read}")));
     }
-    let (key, value) = (
-        flags.get(&KEY_SIZE) as usize,
-        flags.get(&VALUE_SIZE) as usize,
-    );
+    let key = flags.get(&KEY_SIZE) as usize;
+    let value = flags.get(&VALUE_SIZE) as usize;
     if !(4..=::bbolt::MAX_KEY_LEN).contains(&key) || value > ::bbolt::MAX_VALUE_LEN {
         return Err(Failure::usage("key or value size is out of range"));
     }
@@ -130,7 +129,8 @@ fn profiles(call: &Invocation) -> Result<Profiles, Failure> {
 }
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
-    let (bench, profiles) = (bench(call)?, profiles(call)?);
+    let bench = bench(call)?;
+    let profiles = profiles(call)?;
     let fill = call.flags.get(&FILL_PERCENT);
     let options = ::bbolt::Options {
         no_sync: call.flags.get(&NO_SYNC),
@@ -162,7 +162,8 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     let (written, read) = measured.map_err(Failure::error)?;
     if call.flags.get(&GOBENCH) {
         for (name, measurement) in [("Write", written), ("Read ", read)] {
-            let (count, nanos) = (measurement.count, measurement.nanos());
+            let count = measurement.count;
+            let nanos = measurement.nanos();
             writeln!(call.out, "Benchmark{name}\t{count:>8}\t{nanos:>10} ns/op")?;
         }
         return Ok(());

@@ -57,7 +57,8 @@ fn show(call: &mut Invocation) -> Result<(), Failure> {
     };
     must_exist(path)?;
     let ids: Result<Vec<u64>, Failure> = ids.iter().map(|id| number(id)).collect();
-    let (ids, all) = (ids?, call.flags.get(&ALL));
+    let ids = ids?;
+    let all = call.flags.get(&ALL);
     if ids.is_empty() && !all {
         return Err(Failure::usage("page id required"));
     }
@@ -92,7 +93,8 @@ fn show(call: &mut Invocation) -> Result<(), Failure> {
 }
 
 fn item(call: &mut Invocation) -> Result<(), Failure> {
-    let (key_only, value_only) = (call.flags.get(&KEY_ONLY), call.flags.get(&VALUE_ONLY));
+    let key_only = call.flags.get(&KEY_ONLY);
+    let value_only = call.flags.get(&VALUE_ONLY);
     if key_only && value_only {
         return Err(Failure::usage(
             "the --key-only or --value-only flag may be set, but not both",
@@ -100,7 +102,8 @@ fn item(call: &mut Invocation) -> Result<(), Failure> {
     }
     let args = call.string_args();
     must_exist(&args[0])?;
-    let (page, index) = (number(&args[1])?, number(&args[2])?);
+    let page = number(&args[1])?;
+    let index = number(&args[2])?;
     let pages = Pages::open(Path::new(&args[0])).map_err(Failure::error)?;
     let (key, value) = pages.leaf_item(page, index).map_err(Failure::error)?;
     for (part, skip) in [(key, value_only), (value, key_only)] {

@@ -148,7 +148,8 @@ fn rebuild_freelist(call: &mut Invocation) -> Result<(), Failure> {
 }
 
 fn copy_page(call: &mut Invocation) -> Result<(), Failure> {
-    let (source, target) = (call.flags.get(&FROM_PAGE), call.flags.get(&TO_PAGE));
+    let source = call.flags.get(&FROM_PAGE);
+    let target = call.flags.get(&TO_PAGE);
     if source == target {
         return Err(Failure::usage(format!(
             "'--from-page' and '--to-page' have the same value: {source}"
@@ -208,7 +209,8 @@ fn clear_page(call: &mut Invocation) -> Result<(), Failure> {
 
 fn clear_elements(call: &mut Invocation) -> Result<(), Failure> {
     let id = page(call)?;
-    let (start, end) = (call.flags.get(&FROM_INDEX), call.flags.get(&TO_INDEX));
+    let start = call.flags.get(&FROM_INDEX);
+    let end = call.flags.get(&TO_INDEX);
     clear(call, "clear-page-element", id, start, end)?;
     writeln!(
         call.out,
@@ -249,7 +251,8 @@ impl Field {
         };
         let number = || {
             go_compat::parse_uint(value, 10, 64).map_err(|_| {
-                let (name, value) = (go_compat::quote(name), go_compat::quote(value));
+                let name = go_compat::quote(name);
+                let value = go_compat::quote(value);
                 Failure::usage(format!("invalid value {value} for field {name}"))
             })
         };

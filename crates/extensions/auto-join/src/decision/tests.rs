@@ -372,7 +372,8 @@ fn a_cluster_without_the_listed_name_and_url_is_not_joined_and_prevents_forming(
 
 #[test]
 fn a_replacement_adopts_the_role_of_a_standby_but_not_that_of_an_unfinished_joiner() {
-    let (joiner, standby) = (Role::Voter.tag(1), Role::Standby.tag(1));
+    let joiner = Role::Voter.tag(1);
+    let standby = Role::Standby.tag(1);
     for (id, old, is_learner, expected) in [
         (1, published(1), true, Step::Adopt(Role::Standby)),
         (standby, record(1, 0), true, Step::Adopt(Role::Standby)),

@@ -167,7 +167,8 @@ impl World {
             }
             (Progress::Execute, _) => self.execute_pending(at, usize::MAX),
             (Progress::Elect, _) => {
-                let (vote, is_leader) = (Vote::Allowed, true);
+                let vote = Vote::Allowed;
+                let is_leader = true;
                 self.hosts[at].process = Process::Running { vote, is_leader };
             }
             (Progress::Promote, _) => {
@@ -203,7 +204,8 @@ impl World {
             Fault::LoseVolume => host.old_volume = Some(std::mem::take(&mut host.volume)),
             Fault::RestoreOldVolume => {
                 host.volume = host.old_volume.take().unwrap();
-                (host.volume.is_old, self.is_excused) = (true, true);
+                host.volume.is_old = true;
+                self.is_excused = true;
                 self.is_rolled_back |=
                     (host.volume.id).is_some_and(|id| !self.removed.contains(&id));
             }

@@ -76,8 +76,11 @@ impl Starts {
 
     /// Returns whether a member leads in the end, if the partition heals and the hosts take turns.
     fn serves_again(&self, world: &World) -> bool {
-        let (mut world, mut visited) = (world.clone(), Vec::<(u64, bool)>::new());
-        (world.faults_left, world.writes_left, world.is_excused) = (0, 0, false);
+        let mut world = world.clone();
+        let mut visited = Vec::<(u64, bool)>::new();
+        world.faults_left = 0;
+        world.writes_left = 0;
+        world.is_excused = false;
         world.apply(Action::Heal, self.sabotage);
         let outcome = loop {
             let hash = self.hasher.hash_one(&world);
@@ -132,7 +135,8 @@ fn votes_with_gap(world: &World) -> bool {
 fn has_two_clusters(world: &World) -> bool {
     let hosts = || 0..world.hosts.len();
     let serves_apart = |one, other| {
-        let (ours, theirs) = (world.log(one), world.log(other));
+        let ours = world.log(one);
+        let theirs = world.log(other);
         world.is_leader(one) && world.is_leader(other) && one != other
             || world.is_leader(one) && world.can_lead(other) && !ours.starts_with(theirs)
     };

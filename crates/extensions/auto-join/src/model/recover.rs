@@ -27,7 +27,8 @@ fn remnant(world: &World, at: usize) -> Remnant {
     let Some(id) = volume.id else {
         return Remnant::default();
     };
-    let (mut survey, logged) = (volume.survey(at), volume.membership());
+    let mut survey = volume.survey(at);
+    let logged = volume.membership();
     survey.log = if volume.ends_early {
         LogSurvey::ends_early(&logged, volume.committed())
     } else {

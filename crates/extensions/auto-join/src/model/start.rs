@@ -94,7 +94,8 @@ impl Start<'_> {
     }
 
     fn set_aside(&mut self, id: Id) {
-        let (world, at) = (&*self.world, self.at);
+        let world = &*self.world;
+        let at = self.at;
         let others = || (0..world.hosts.len()).filter(|it| *it != at);
         let is_last_copy = |write: &Entry| !others().any(|it| world.log(it).contains(write));
         let has_last_copy = world.writes(at).any(is_last_copy);
@@ -116,8 +117,10 @@ impl Start<'_> {
 
     /// Opens the log, in the order of the bootstrap.
     fn restart(&mut self, evidence: &Evidence) {
-        let (mut volume, mut pending) = (self.volume().clone(), Vec::new());
-        let (id, logged) = (volume.id.expect("a restart has a log"), volume.membership());
+        let mut volume = self.volume().clone();
+        let mut pending = Vec::new();
+        let id = volume.id.expect("a restart has a log");
+        let logged = volume.membership();
         if volume.ends_early {
             let log = LogSurvey::ends_early(&logged, volume.committed());
             let Some(run) = self.run(&volume, log, evidence) else {
@@ -211,7 +214,8 @@ impl Start<'_> {
         };
         let own = members.iter().find(|it| it.name == listed(self.at).name);
         let wide_id = own.expect("a placement has the member").id;
-        let (id, is_reserved) = (narrow(wide_id), round.id == Some(wide_id));
+        let id = narrow(wide_id);
+        let is_reserved = round.id == Some(wide_id);
         let has_run = *may_have_run && self.sabotage != Some(Sabotage::IgnoreLostVolume);
         let run = self.run(
             self.volume(),
@@ -264,7 +268,8 @@ impl World {
             Operation::WriteForks(ref forks) => volume.forks.clone_from(forks),
             Operation::RecordGap(gap) => volume.gap = volume.gap.max(Some(gap)),
             Operation::CreateLog { id, has_run } => {
-                (volume.id, volume.seen_loss) = (Some(id), has_run.then_some(Gap::LostVolume));
+                volume.id = Some(id);
+                volume.seen_loss = has_run.then_some(Gap::LostVolume);
             }
             Operation::RepairLog => {
                 volume.ends_early = false;
@@ -272,13 +277,15 @@ impl World {
             }
             Operation::DiscardRecord => volume.record = None,
             Operation::AppendRemovals => {
-                let (id, roles) = (volume.id.expect("it has a log"), Roles::after(&volume.log));
+                let id = volume.id.expect("it has a log");
+                let roles = Roles::after(&volume.log);
                 let promotion = (!roles.voters.contains(&id)).then_some(Entry::AddVoter(id));
                 let others = roles.voters.into_iter().chain(roles.learners);
                 volume.log.extend(promotion);
                 (volume.log).extend(others.filter(|it| *it != id).map(Entry::Remove));
                 // The operator has declared this log to be the cluster's.
-                (volume.seen_loss, volume.is_old) = (None, false);
+                volume.seen_loss = None;
+                volume.is_old = false;
             }
             Operation::DiscardGap => {
                 volume.gap = None;

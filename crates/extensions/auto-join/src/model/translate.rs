@@ -29,7 +29,8 @@ pub fn listed(at: usize) -> Member {
 
 fn members(roles: &Roles) -> Vec<Member> {
     let member = |id: &Id| {
-        let (listed, is_learner) = (listed(host_of(*id)), roles.learners.contains(id));
+        let listed = listed(host_of(*id));
+        let is_learner = roles.learners.contains(id);
         Member {
             id: wide(*id),
             is_learner,
@@ -90,7 +91,8 @@ impl Volume {
 
 impl World {
     pub fn intent(&self, at: usize, force: bool) -> Intent {
-        let (own, others) = (listed(at), (0..self.hosts.len()).filter(|it| *it != at));
+        let own = listed(at);
+        let others = (0..self.hosts.len()).filter(|it| *it != at);
         Intent {
             force,
             report_only: false,
@@ -135,7 +137,8 @@ impl World {
 
     fn view(&self, at: usize, vote: Vote) -> View {
         let volume = &self.hosts[at].volume;
-        let (membership, applied) = (volume.membership(), volume.committed());
+        let membership = volume.membership();
+        let applied = volume.committed();
         let leader = self.leader_of(at).and_then(|it| self.hosts[it].volume.id);
         let forks = volume.forks.iter();
         let forks = forks.filter(|fork| fork.has_happened(&membership, applied));

@@ -255,8 +255,10 @@ impl World {
                 let Host {
                     volume, process, ..
                 } = &mut self.hosts[at];
-                (volume.log, volume.gap) = (log, None);
-                (volume.seen_loss, volume.is_old) = (None, false);
+                volume.log = log;
+                volume.gap = None;
+                volume.seen_loss = None;
+                volume.is_old = false;
                 *process = Process::Running {
                     vote: Vote::Allowed,
                     is_leader: false,

@@ -75,7 +75,8 @@ impl<'m> PieceRef<'m> {
     /// Parses the decoded content of a piece with keys. Returns each row with its time, which is
     /// `None` in a full copy.
     fn rows(self, raw: &[u8]) -> Result<Vec<(Row<'_>, Option<Time>)>, Error> {
-        let (mut rows, mut time) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut time = None;
         for record in Records(raw) {
             match record.map_err(|error| self.corrupt(error))? {
                 Record::Time(next) => time = Some(next),
@@ -119,7 +120,8 @@ impl Reader {
 
     /// Reads a piece and verifies its checksum.
     fn fetch(&self, piece: PieceRef<'_>) -> Result<bytes::Bytes, Error> {
-        let (object, description) = (piece.object(), piece.description());
+        let object = piece.object();
+        let description = piece.description();
         let stored = self.store.get(&object, description.bytes)?;
         piece::check(&object, description, &stored)?;
         Ok(stored)

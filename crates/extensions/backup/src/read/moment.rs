@@ -115,7 +115,8 @@ impl Reader {
         let is_by_time = matches!(plan.until, Target::Time(_));
         let clock_error = match (&manifests[..], self.last_clock(&plan.ends)?) {
             ([.., previous, last], end) if is_by_time => {
-                let (from, to) = (previous.dating().clock, last.dating().clock);
+                let from = previous.dating().clock;
+                let to = last.dating().clock;
                 let end = end.unwrap_or(to);
                 // A clock that was behind may have been corrected while the writer was down, which
                 // changes no shift. `previous` can then have changes from after the requested time.

@@ -217,7 +217,8 @@ fn add_tombstones(
 
 /// Writes the records of bucket `meta` that belong to no entry, and so are not in the journal.
 fn set_meta(state: &mut State, moment: &Moment, is_compacted: bool) {
-    let (meta, manifest) = (state.bucket(Bucket::Meta), moment.manifest());
+    let meta = state.bucket(Bucket::Meta);
+    let manifest = moment.manifest();
     match meta
         .get(SCHEDULED_COMPACTION)
         .filter(|_| is_compacted)

@@ -96,7 +96,8 @@ impl Reader {
     /// Replays the changes of the small buckets up to `moment`.
     pub(super) fn state(&self, moment: &Moment, progress: Progress<'_>) -> Result<State, Error> {
         let pieces: Vec<_> = PieceRef::all(&moment.manifests, Content::State).collect();
-        let (mut state, mut phase) = (State::default(), Phase::Included);
+        let mut state = State::default();
+        let mut phase = Phase::Included;
         self.each_piece(&pieces, progress, |piece, raw| {
             let is_last = std::ptr::eq(piece.manifest, moment.manifest());
             for record in Records(raw) {

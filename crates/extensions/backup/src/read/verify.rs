@@ -31,7 +31,8 @@ impl Reader {
     /// Reads every object of `history`. Fails only if that is impossible, as with a wrong key.
     pub fn verify(&self, history: &History, progress: Progress<'_>) -> Result<Verification, Error> {
         let mut result = Verification::default();
-        let (mut names, mut manifests) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut manifests = Vec::new();
         let read = |entry: &Entry| Manifest::read(self.store.as_ref(), &entry.name);
         parallel::for_each(
             &history.entries,

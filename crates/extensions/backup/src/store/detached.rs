@@ -62,14 +62,16 @@ impl Detached {
         {
             return Err(hangs());
         }
-        let (store, (done, result)) = (Arc::clone(&self.store), channel());
+        let store = Arc::clone(&self.store);
+        let (done, result) = channel();
         // Not `threads::spawn`: a server waits for the threads of its group. The caller may be gone
         // when the result is ready.
         let thread = Builder::new().name("backup-store".to_owned());
         let thread = thread.spawn(move || drop(done.send(call(store.as_ref()))));
         let thread =
             thread.map_err(|error| Error::Store(format!("cannot start a thread: {error}")))?;
-        let (mut activity, mut quiet) = (self.store.activity(), Duration::ZERO);
+        let mut activity = self.store.activity();
+        let mut quiet = Duration::ZERO;
         while quiet < INACTIVITY_TIMEOUT {
             match result.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) if (self.cancel)() => return Err(Error::Cancelled),
@@ -77,7 +79,8 @@ impl Detached {
                     quiet += POLL_INTERVAL;
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    (activity, quiet) = (self.store.activity(), Duration::ZERO);
+                    activity = self.store.activity();
+                    quiet = Duration::ZERO;
                 }
                 finished => {
                     // A panic shows as a missing result.
@@ -106,7 +109,8 @@ impl Store for Detached {
     }
 
     fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
-        let (dir, after) = (dir.to_owned(), after.to_owned());
+        let dir = dir.to_owned();
+        let after = after.to_owned();
         self.call(move |store| store.list(&dir, &after))
     }
 

@@ -130,7 +130,8 @@ impl Directory {
             found.map_err(|error| unmounted(&failed("stat", &dir)(error), &dir))?;
         }
         let mut volume = self.volume.lock();
-        (volume.root, volume.was_missing) = (Some(root), false);
+        volume.root = Some(root);
+        volume.was_missing = false;
         Ok(())
     }
 
@@ -254,7 +255,8 @@ impl Directory {
 impl Store for Directory {
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
         self.require_root()?;
-        let (path, temporary) = (self.root.join(name), self.root.join(format!("{name}.tmp")));
+        let path = self.root.join(name);
+        let temporary = self.root.join(format!("{name}.tmp"));
         let dir = disk::parent(&path);
         self.check_space(&dir, content.len() as u64)?;
         self.fs

@@ -102,7 +102,8 @@ impl Store for Memory {
     }
 
     fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
-        let ((contents, _), prefix) = (self.connect()?, format!("{dir}/"));
+        let (contents, _) = self.connect()?;
+        let prefix = format!("{dir}/");
         // In reverse, because no order is promised.
         let objects = contents.objects.iter().rev();
         let objects =

@@ -36,7 +36,8 @@ pub fn require_mounted(dir: &Path) -> Result<(), Error> {
 pub fn mount_point(table: &str, dir: &Path) -> Option<PathBuf> {
     let points = table.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
-        let (source, point) = (fields.next()?, fields.next()?);
+        let source = fields.next()?;
+        let point = fields.next()?;
         let mut options = fields.nth(1).unwrap_or_default().split(',');
         let is_active = !source.starts_with('#') && options.all(|option| option != "noauto");
         is_active.then(|| PathBuf::from(point.replace(r"\040", " ")))

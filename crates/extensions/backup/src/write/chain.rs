@@ -106,9 +106,11 @@ impl Chain {
         is_current: bool,
     ) -> Result<Verdict, Error> {
         let tips = history.tips();
-        let (mut ahead, mut last) = (BTreeSet::new(), None);
+        let mut ahead = BTreeSet::new();
+        let mut last = None;
         for tip in tips.iter().chain(&self.unverified) {
-            let (key, is_main) = ((tip.sequence, tip.id), tips.first() == Some(tip));
+            let key = (tip.sequence, tip.id);
+            let is_main = tips.first() == Some(tip);
             if !is_main && self.verified.contains(&key) {
                 continue;
             }
@@ -195,8 +197,10 @@ impl Chain {
 
     /// Records the result of a trace, since whose start increments of `added_bytes` were written.
     pub fn set_base(&mut self, trace: &Trace, added_bytes: u64) {
-        (self.base, self.bytes_since_base) = (trace.base, trace.bytes.saturating_add(added_bytes));
-        (self.needs_key, self.has_damaged_copy) = (trace.needs_key, trace.has_damaged_copy);
+        self.base = trace.base;
+        self.bytes_since_base = trace.bytes.saturating_add(added_bytes);
+        self.needs_key = trace.needs_key;
+        self.has_damaged_copy = trace.has_damaged_copy;
     }
 
     /// Records a manifest that the writer has stored. `bytes_since` is the size of the increments
@@ -206,9 +210,11 @@ impl Chain {
             self.bytes_since_base = self.bytes_since_base.saturating_add(name.bytes);
             self.needs_key |= manifest.encrypted;
         } else {
-            (self.base, self.bytes_since_base) = (Base::Copy(name), bytes_since);
+            self.base = Base::Copy(name);
+            self.bytes_since_base = bytes_since;
             self.authors.clear();
-            (self.has_damaged_copy, self.needs_key) = (false, manifest.encrypted);
+            self.has_damaged_copy = false;
+            self.needs_key = manifest.encrypted;
         }
         if name.kind != Kind::Full {
             let head = Head {
@@ -217,8 +223,10 @@ impl Chain {
                 clock: manifest.dating().clock,
                 recipients: manifest.recipients,
             };
-            (self.head, self.is_adopted) = (Some(head), false);
-            (self.is_encrypted, self.origin) = (Some(manifest.encrypted), manifest.origin);
+            self.head = Some(head);
+            self.is_adopted = false;
+            self.is_encrypted = Some(manifest.encrypted);
+            self.origin = manifest.origin;
             self.recent.clear();
         }
         self.is_empty = false;

@@ -48,7 +48,8 @@ impl Chunks {
 
 /// Encodes the content of all buckets except `key`.
 pub(super) fn dump_state(view: &View) -> Result<Vec<Bytes>, Error> {
-    let (view, mut chunks) = (view.with_checked_reads(), Chunks::default());
+    let view = view.with_checked_reads();
+    let mut chunks = Chunks::default();
     for bucket in Bucket::ALL
         .into_iter()
         .filter(|bucket| *bucket != Bucket::Key)

@@ -66,16 +66,19 @@ impl Clocks {
     pub(super) fn read(&self) -> (ClockReading, Time) {
         let mut setting = self.setting.lock();
         let sample = |_| {
-            let (before, time) = (self.monotonic().0, micros((self.wall)()));
+            let before = self.monotonic().0;
+            let time = micros((self.wall)());
             let after = self.monotonic().0;
             (after - before, time, time - after)
         };
         let (_, time, offset) = (0..SAMPLES).map(sample).min().unwrap_or_default();
         let step = offset - *setting.offset.get_or_insert(offset);
         if step.abs() > CLOCK_TOLERANCE_MICROS {
-            (setting.offset, setting.shift) = (Some(offset), setting.shift.saturating_add(step));
+            setting.offset = Some(offset);
+            setting.shift = setting.shift.saturating_add(step);
         }
-        let (time, shift) = (Time::from_micros(time), setting.shift);
+        let time = Time::from_micros(time);
+        let shift = setting.shift;
         (ClockReading { time, shift }, Time::from_micros(offset))
     }
 
@@ -96,7 +99,8 @@ impl Clocks {
         let own = setting.is_aligned.then_some(setting.shift);
         let mut known = own.into_iter().chain([peer.shift]);
         let shift = known.find(|shift| possible.contains(shift));
-        (setting.shift, setting.is_aligned) = (shift.unwrap_or(lowest.midpoint(highest)), true);
+        setting.shift = shift.unwrap_or(lowest.midpoint(highest));
+        setting.is_aligned = true;
     }
 
     /// Compares this clock with that of the history's last manifest, if there is one. A clock that

@@ -169,7 +169,8 @@ impl Journal {
                 .map(|change| change.bytes())
                 .sum();
             notes.change_bytes -= bytes;
-            (notes.since, notes.initial) = (point.index, None);
+            notes.since = point.index;
+            notes.initial = None;
             let done = notes
                 .times
                 .partition_point(|(revision, _)| *revision <= point.revision);
@@ -289,7 +290,8 @@ impl Journal {
 
     /// Pins the state before a compaction at `compacts`, if the backup still needs it.
     fn before_compaction(&self, backend: &Backend, revision: i64, compacts: i64) {
-        let (mut holds, in_use) = (self.holds.lock(), backend.size_in_use());
+        let mut holds = self.holds.lock();
+        let in_use = backend.size_in_use();
         if !holds.should_hold(compacts, in_use) {
             return;
         }
@@ -306,10 +308,8 @@ impl Journal {
 impl Tap for Journal {
     fn on_entry(&self, backend: &Backend, position: Position, writes: EntryWrites) {
         let revision_in = |key: &[u8]| Some(Revision::parse(key).ok()?.0.main);
-        let (created, time) = (
-            writes.record().and_then(revision_in),
-            self.clocks.monotonic(),
-        );
+        let created = writes.record().and_then(revision_in);
+        let time = self.clocks.monotonic();
         let mut compacts = None;
         let mut notes = self.notes.lock();
         notes.index = position.index;
@@ -361,7 +361,8 @@ impl Notes {
             });
             let span = time.0.saturating_sub(self.times[0].1.0).max(0);
             let spacing = (span / self.times.len() as i64).max(1);
-            (self.ignored_time_bits, self.undated_until) = (spacing.ilog2(), revision);
+            self.ignored_time_bits = spacing.ilog2();
+            self.undated_until = revision;
         }
     }
 
@@ -372,7 +373,8 @@ impl Notes {
             && let Some(oldest) = self.changes.pop_front()
         {
             self.change_bytes -= oldest.bytes();
-            (self.since, self.initial) = (oldest.index, None);
+            self.since = oldest.index;
+            self.initial = None;
         }
     }
 }
@@ -383,7 +385,8 @@ mod tests {
 
     #[test]
     fn times_stay_bounded_and_are_never_too_early() {
-        let (mut notes, last) = (Notes::default(), 5 * MAX_TIMES as i64);
+        let mut notes = Notes::default();
+        let last = 5 * MAX_TIMES as i64;
         notes.current_until = Some(Uptime(i64::MAX));
         for revision in 1..=last {
             notes.add_time(revision, Uptime(10 * revision));

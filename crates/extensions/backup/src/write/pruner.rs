@@ -87,7 +87,9 @@ impl Pruner {
 
     /// Forgets everything that was concluded from listings.
     pub fn reset(&mut self) {
-        (self.pass, self.resume_at, self.proven) = (None, 0, None);
+        self.pass = None;
+        self.resume_at = 0;
+        self.proven = None;
     }
 
     /// Ends a pass that may rely on the main line from `group` on, which may have changed.
@@ -196,7 +198,8 @@ impl Pass {
         if let Some(group) = next.filter(|group| *group <= last) {
             let part = damage.mark(History::list_group(store, self.history, group)?);
             let copy = retention::last_expired_copy(&part, &scope.head, scope.oldest_time);
-            (self.kept, self.cursor) = (copy.or(self.kept), group);
+            self.kept = copy.or(self.kept);
+            self.cursor = group;
             if group < last && part.nodes().all(|node| node.name.time <= scope.oldest_time) {
                 self.cursor += 1;
                 return Ok(());

@@ -55,7 +55,8 @@ impl ReadBack {
         let (manifest, next, bytes) = match self.current.take() {
             None => (Manifest::read(store, &name)?, 0, 0),
             Some((manifest, number)) => {
-                let (object, expected) = (manifest.piece_object(number), &manifest.pieces[number]);
+                let object = manifest.piece_object(number);
+                let expected = &manifest.pieces[number];
                 let stored = store.get(&object, expected.bytes)?;
                 piece::check(&object, expected, &stored)?;
                 (manifest, number + 1, stored.len() as u64)

@@ -43,7 +43,8 @@ impl Window {
             .jumped_at
             .is_some_and(|at| uptime.saturating_sub(at) >= retention);
         if wall <= limit || has_lasted {
-            (self.zero, self.jumped_at) = (Some(wall.sub_micros(micros(uptime))), None);
+            self.zero = Some(wall.sub_micros(micros(uptime)));
+            self.jumped_at = None;
             return Some(wall.sub_micros(micros(retention)));
         }
         if self.jumped_at.is_none() {

@@ -63,7 +63,8 @@ impl Trace {
         let first_group = first.map_or(0, |entry| format::group_of(entry.name.sequence));
         let nodes = part.nodes().map(|e| ((e.name.sequence, e.name.id), e));
         let nodes: HashMap<_, _> = nodes.collect();
-        let (copies, mut chain) = (part.copies_by_predecessor(), Vec::new());
+        let copies = part.copies_by_predecessor();
+        let mut chain = Vec::new();
         while self.base == Base::Untraced && format::group_of(self.sequence()) >= first_group {
             match (nodes.get(&self.next), copies.get(&self.next.1)) {
                 (Some(_), Some(copy)) => self.base = Base::Copy(*copy),

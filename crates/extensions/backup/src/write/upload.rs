@@ -147,7 +147,8 @@ impl Upload {
     }
 
     fn prepare_state(&mut self, piece_bytes: usize) -> Result<(), Error> {
-        let (mut raw, mut taken) = (Vec::new(), 0);
+        let mut raw = Vec::new();
+        let mut taken = 0;
         while let Some(chunk) = self.state.get(taken).filter(|_| raw.len() < piece_bytes) {
             raw.extend_from_slice(chunk);
             taken += 1;

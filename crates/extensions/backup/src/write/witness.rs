@@ -67,7 +67,8 @@ impl Capture {
         lineage: &Lineage,
         revision: i64,
     ) -> Result<Option<Id>, Error> {
-        let (first, mut witness) = (Revision::new(revision, 0), None);
+        let first = Revision::new(revision, 0);
+        let mut witness = None;
         let is_verified =
             store
                 .verifier()
@@ -75,8 +76,8 @@ impl Capture {
                     if found != first {
                         return ControlFlow::Break(());
                     }
-                    let (secret, checksum) =
-                        (lineage.secret.0.to_be_bytes(), crc32c::crc32c(value));
+                    let secret = lineage.secret.0.to_be_bytes();
+                    let checksum = crc32c::crc32c(value);
                     let key = first.key(is_tombstone);
                     witness = Some(Id::of(&[&secret, key.as_ref(), &checksum.to_be_bytes()]));
                     ControlFlow::Continue(())
@@ -92,7 +93,8 @@ impl Capture {
         lineage: &Lineage,
         manifest: &Manifest,
     ) -> Result<Relation, Error> {
-        let (own, theirs) = (self.point, manifest.end);
+        let own = self.point;
+        let theirs = manifest.end;
         if own.index < theirs.index {
             return Ok(Relation::Ahead);
         }

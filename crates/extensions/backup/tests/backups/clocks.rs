@@ -18,7 +18,8 @@ fn revisions_that_were_applied_in_a_catch_up_have_no_exact_times() {
         let mut rig = Rig::on(&Memory::default(), "a");
         rig.put("k", "before", 0);
         rig.save();
-        let (saved, away) = (rig.tick(0), rig.tick(3600 * SECOND));
+        let saved = rig.tick(0);
+        let away = rig.tick(3600 * SECOND);
         if restarts {
             rig.restart();
         }
@@ -104,7 +105,8 @@ fn work(rig: &mut Rig, rounds: usize) -> Vec<(Time, i64)> {
 
 /// Returns how many of `moments` are restored as exact, and asserts that those are right.
 fn count_exact(rig: &Rig, moments: &[(Time, i64)]) -> usize {
-    let (reader, line) = (rig.reader(), rig.history().line());
+    let reader = rig.reader();
+    let line = rig.history().line();
     let is_exact = |(time, revision): &&(Time, i64)| {
         let plan = line.plan(Target::Time(*time)).unwrap();
         let moment = reader.open(&plan, &|_| Ok(())).unwrap();
@@ -157,7 +159,8 @@ fn a_correction_is_recorded_in_an_idle_cluster_and_casts_doubt_on_earlier_times(
 #[test]
 fn a_successor_whose_clock_is_ahead_flags_the_times_that_it_may_get_wrong() {
     let memory = Memory::default();
-    let (mut a, mut b) = (Rig::on(&memory, "a"), Rig::on(&memory, "b"));
+    let mut a = Rig::on(&memory, "a");
+    let mut b = Rig::on(&memory, "b");
     b.set_skew(600);
     a.save();
     b.tick(10);
@@ -172,7 +175,8 @@ fn revisions_that_are_uploaded_again_after_the_store_went_back_have_no_exact_tim
     let memory = Memory::default();
     let mut rig = Rig::on(&memory, "a");
     rig.save();
-    let (before, old) = (work(&mut rig, 2), memory.objects());
+    let before = work(&mut rig, 2);
+    let old = memory.objects();
     let lost = work(&mut rig, 2);
     let mut newer: Vec<String> = memory.objects().into_keys().collect();
     newer.retain(|name| !old.contains_key(name));

@@ -12,10 +12,8 @@ use crate::rig::{Rig, SECOND, settings};
 /// Returns two members with the same two revisions, of which the first has backed up one.
 fn twins(memory: &Memory) -> (Rig, Arc<Memory>, Rig) {
     let client = Arc::new(memory.client());
-    let (mut a, mut b) = (
-        Rig::new("a", Arc::clone(&client) as _, settings()),
-        Rig::on(memory, "b"),
-    );
+    let mut a = Rig::new("a", Arc::clone(&client) as _, settings());
+    let mut b = Rig::on(memory, "b");
     a.put("k", "1", 0);
     b.put("k", "1", 0);
     a.save();
@@ -116,7 +114,8 @@ fn an_audit_finds_a_fork_that_arrives_before_the_head() {
 #[test]
 fn retention_keeps_its_window_and_the_last_chain() {
     let memory = Arc::new(Memory::default());
-    let (second, window) = (Duration::from_secs(1), Duration::from_secs(100));
+    let second = Duration::from_secs(1);
+    let window = Duration::from_secs(100);
     let settings = Settings::new(second, window, 30 * second);
     let mut rig = Rig::new("a", Arc::clone(&memory) as _, settings);
     memory

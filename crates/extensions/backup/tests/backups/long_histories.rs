@@ -118,7 +118,8 @@ fn increment(rig: &mut Rig) {
 #[test]
 fn increments_wait_only_for_the_end_and_audits_list_only_the_newest_chain() {
     let (store, mut rig) = old_member(130);
-    let (full, last) = (rig.writer.progress().full, OLD_GROUPS + 1);
+    let full = rig.writer.progress().full;
+    let last = OLD_GROUPS + 1;
     assert!(History::exists(store.as_ref()).unwrap());
     assert_eq!(store.take_listed(), [last; 2]);
     rig.restart();

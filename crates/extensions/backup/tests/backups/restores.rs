@@ -17,7 +17,8 @@ use crate::rig::{QUOTA, Rig, keys_of, restore, settings};
 #[test]
 fn every_revision_and_every_time_is_restored_byte_for_byte() {
     for seed in 0..3 {
-        let (mut rig, mut rng) = (Rig::on(&Memory::default(), "a"), Rng::new(seed));
+        let mut rig = Rig::on(&Memory::default(), "a");
+        let mut rng = Rng::new(seed);
         rig.save();
         for _ in 0..150 {
             rig.churn(&mut rng);
@@ -178,7 +179,8 @@ fn compacted_records_are_held_within_limits_and_then_leave_a_gap() {
 
 #[test]
 fn any_damaged_object_fails_verification_and_never_gives_a_wrong_restore() {
-    let (memory, mut rng) = (Memory::default(), Rng::new(7));
+    let memory = Memory::default();
+    let mut rng = Rng::new(7);
     let mut rig = Rig::on(&memory, "a");
     for _ in 0..4 {
         (0..5).for_each(|_| rig.churn(&mut rng));

@@ -97,7 +97,8 @@ fn foreign_files_are_neither_read_nor_deleted() {
     let oldest = rig.oldest();
     rig.tick(100 * SECOND);
     rig.save();
-    let (history, left) = (rig.history(), memory.objects());
+    let history = rig.history();
+    let left = memory.objects();
     assert!(rig.oldest() > oldest && history.line().gaps().is_empty());
     assert!(foreign.iter().all(|name| left.contains_key(name)));
 }

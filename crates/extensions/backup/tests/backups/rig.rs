@@ -69,7 +69,9 @@ fn content(view: &View) -> Content {
 }
 
 fn journal(store: &mvcc::Store, clock: &Arc<AtomicU64>, skew: &Arc<AtomicI64>) -> Arc<Journal> {
-    let (time, uptime, ahead) = (Arc::clone(clock), Arc::clone(clock), Arc::clone(skew));
+    let time = Arc::clone(clock);
+    let uptime = Arc::clone(clock);
+    let ahead = Arc::clone(skew);
     let wall = move || {
         let time = time.load(Ordering::SeqCst);
         Duration::from_micros(time.saturating_add_signed(ahead.load(Ordering::SeqCst)))
@@ -258,7 +260,8 @@ impl Rig {
 
     /// Applies one random entry.
     pub fn churn(&mut self, rng: &mut Rng) {
-        let (key, id) = (format!("key/{}", rng.below(12_usize)), rng.between(1, 4));
+        let key = format!("key/{}", rng.below(12_usize));
+        let id = rng.between(1, 4);
         match rng.below(12_usize) {
             0 => self.grant(id),
             1 => self.revoke(id, &key),

@@ -14,7 +14,8 @@ use crate::rig::{Rig, SECOND, restore, settings};
 
 #[test]
 fn a_power_failure_at_any_point_keeps_what_was_saved() {
-    let (root, images) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let images = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let store = Directory::new(
         Arc::new(fs.clone()),
@@ -60,10 +61,8 @@ fn a_power_failure_at_any_point_keeps_what_was_saved() {
 #[test]
 fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
     let root = tempfile::tempdir().unwrap();
-    let (fs, dir) = (
-        RecordingFs::new(root.path()).unwrap(),
-        root.path().join("backups"),
-    );
+    let fs = RecordingFs::new(root.path()).unwrap();
+    let dir = root.path().join("backups");
     let store = Directory::new(Arc::new(fs.clone()), &dir, Some(root.path()));
     let mut rig = Rig::new("a", Arc::new(store), settings());
     fs.set_free_space(100 << 20);
@@ -79,9 +78,11 @@ fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
 #[test]
 fn an_empty_mount_point_is_not_taken_for_an_emptied_store() {
     let home = tempfile::tempdir().unwrap();
-    let (root, history) = (home.path().join("mnt"), backup::Id(7));
+    let root = home.path().join("mnt");
+    let history = backup::Id(7);
     let open = || Directory::new(Arc::new(RealFs), &root, Some(&home.path().join("data")));
-    let (store, piece) = (open(), format!("{history}/piece"));
+    let store = open();
+    let piece = format!("{history}/piece");
     store.put(&piece, "x".into()).unwrap();
     store.expect_history(history);
     std::fs::remove_dir_all(root.join(history.to_string())).unwrap();
@@ -108,9 +109,11 @@ fn an_empty_mount_point_is_not_taken_for_an_emptied_store() {
 #[test]
 fn a_directory_that_reappears_without_its_history_is_rejected() {
     let home = tempfile::tempdir().unwrap();
-    let (root, history) = (home.path().join("mnt"), backup::Id(7));
+    let root = home.path().join("mnt");
+    let history = backup::Id(7);
     let store = Directory::new(Arc::new(RealFs), &root, Some(&home.path().join("data")));
-    let (piece, dir) = (format!("{history}/piece"), root.join(history.to_string()));
+    let piece = format!("{history}/piece");
+    let dir = root.join(history.to_string());
     store.put(&piece, "x".into()).unwrap();
     store.expect_history(history);
     let assert_rejected = || {
@@ -129,10 +132,8 @@ fn a_directory_that_reappears_without_its_history_is_rejected() {
 #[test]
 fn the_reserve_covers_a_copy_of_the_database_and_the_disk_of_the_wal() {
     let root = tempfile::tempdir().unwrap();
-    let (fs, dir) = (
-        RecordingFs::new(root.path()).unwrap(),
-        root.path().join("backups"),
-    );
+    let fs = RecordingFs::new(root.path()).unwrap();
+    let dir = root.path().join("backups");
     let has_room = |data_dir: &str, wal_dir, free| {
         fs.set_free_space(free);
         let store = Directory::new(

@@ -196,7 +196,8 @@ fn compacted_records_are_held_while_a_slow_start_makes_progress() {
     rig.put("k", "v", 0);
     rig.put("k", "w", 0);
     rig.compact(rig.revision());
-    let (hold, mut now) = (rig.settings.hold, Duration::ZERO);
+    let hold = rig.settings.hold;
+    let mut now = Duration::ZERO;
     while rig.writer.is_busy() {
         now += hold / 2;
         rig.limit_views(now, 0);
@@ -209,7 +210,8 @@ fn compacted_records_are_held_while_a_slow_start_makes_progress() {
 #[test]
 fn the_uploads_of_a_suspect_member_are_superseded_by_one_full_copy() {
     let memory = Memory::default();
-    let (mut a, mut b) = (Rig::on(&memory, "a"), Rig::on(&memory, "b"));
+    let mut a = Rig::on(&memory, "a");
+    let mut b = Rig::on(&memory, "b");
     a.save();
     // All rigs are member 2.
     let copies = [vec![3], vec![2, 3], vec![2]].map(|suspects| {

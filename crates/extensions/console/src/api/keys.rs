@@ -66,7 +66,8 @@ impl<F: Frontend> Console<F> {
 
     pub(super) async fn children(&self, caller: &Caller, request: Listing) -> Response {
         self.browse(caller, move |store, visible| {
-            let (prefix, from) = (&request.prefix.0, &request.from.0);
+            let prefix = &request.prefix.0;
+            let from = &request.from.0;
             if !request.by_size {
                 return Ok(page(
                     &store.browser().children(visible, prefix, from, PAGE_LEN),
@@ -157,7 +158,9 @@ fn changes(store: &Store, visible: &KeyRanges, request: &Changes) -> Response {
         .filter(|(_, event)| {
             event.key.starts_with(&request.prefix.0) && visible.contains(&event.key)
         });
-    let (mut shown, mut bytes, start) = (Vec::new(), 0, Instant::now());
+    let mut shown = Vec::new();
+    let mut bytes = 0;
+    let start = Instant::now();
     while shown.len() < PAGE_LEN
         && bytes < MAX_CHANGE_KEY_BYTES
         && let Some((revision, event)) = events.next()

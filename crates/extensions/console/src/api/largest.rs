@@ -27,12 +27,14 @@ pub(super) fn children(
 ) -> (Page, bool) {
     let cursor = from.split_first_chunk();
     let after = cursor.map(|(bytes, name)| (Reverse(u64::from_be_bytes(*bytes)), name));
-    let (mut page, mut has_more) = (Page::default(), false);
+    let mut page = Page::default();
+    let mut has_more = false;
     let mut unread = Some(bytes::Bytes::new());
     for _ in 0..MAX_BATCHES {
         let Some(start) = unread else { break };
         let batch = store.browser().children(visible, prefix, &start, BATCH_LEN);
-        (page.total, unread) = (batch.total, batch.next);
+        page.total = batch.total;
+        unread = batch.next;
         let found = batch.children.into_iter();
         page.children
             .extend(found.filter(|child| Some(rank(child)) > after));

@@ -42,7 +42,8 @@ impl<F: Frontend> Console<F> {
     pub(super) async fn leases(&self, caller: &Caller, request: Leases) -> Response {
         let inspector = &self.sources.inspector;
         let list = |Readable { keys, is_root }| {
-            let (visible, source) = ((!is_root).then_some(keys), inspector.clone());
+            let visible = (!is_root).then_some(keys);
+            let source = inspector.clone();
             inspector.inspect(move || list_leases(&source, visible.as_ref(), request.offset))
         };
         let (count, page) = inspector.read(caller, list).await?;
@@ -144,7 +145,8 @@ fn accounts<M: prost::Message + Default>(
     bucket: Bucket,
     show: fn(&M) -> Value,
 ) -> Result<(Vec<Value>, bool), Failure> {
-    let (mut shown, mut has_more) = (Vec::new(), false);
+    let mut shown = Vec::new();
+    let mut has_more = false;
     view.for_each(bucket, b"", None, &mut |_, record| {
         has_more = shown.len() == MAX_ACCOUNTS;
         if has_more {

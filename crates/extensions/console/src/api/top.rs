@@ -44,7 +44,8 @@ impl<F: Frontend> Console<F> {
             limit: MEMBER_LIST_LEN,
         };
         let results = join_all(members.iter().map(|member| self.top_of(member, request))).await;
-        let (mut tops, mut missing) = (Vec::new(), Vec::new());
+        let mut tops = Vec::new();
+        let mut missing = Vec::new();
         for (member, result) in members.iter().zip(results) {
             match result {
                 Ok(top) => tops.push((name_of(member), top)),
@@ -86,7 +87,9 @@ impl<F: Frontend> Console<F> {
 fn report(tops: &[(String, TopResponse)]) -> Value {
     let merged = api::top::merge(&tops.iter().map(|(_, top)| top).collect::<Vec<_>>());
     let total = merged.total.unwrap_or_default();
-    let (mut members, mut watchers, mut requests) = (Vec::new(), Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut watchers = Vec::new();
+    let mut requests = Vec::new();
     for (name, top) in tops {
         members.push(Traffic {
             name: name.clone().into(),

@@ -80,7 +80,8 @@ impl<F: Frontend> Console<F> {
 
 /// Describes a value. Decoding can take long, so this must not run on a frontend thread.
 fn pair(request: &Lookup, kv: &RawKv) -> Value {
-    let (key, value) = (&request.key.0, kv.value_slice());
+    let key = &request.key.0;
+    let value = kv.value_slice();
     let is_secret = kube_objects::is_secret(key, value);
     let is_shown = request.reveal || !is_secret;
     let limit = if request.whole {

@@ -21,7 +21,8 @@ pub(super) const EXPIRY_WARNING_SECONDS: i64 = 14 * SECONDS_PER_DAY;
 
 impl Facts {
     pub(super) fn member_health(&self, status: &MemberStatus) -> Option<Finding> {
-        let (member, name) = (&status.member, status.name());
+        let member = &status.member;
+        let name = status.name();
         let membership = |verb: &str| self.on_cluster(&format!("member {verb} {:x}", member.id));
         let lag = self.lag(status).unwrap_or(0);
         Some(if status.version.is_none() && member.name.is_empty() {
@@ -63,13 +64,15 @@ impl Facts {
     }
 
     pub(super) fn member_space(&self, status: &MemberStatus) -> Option<Finding> {
-        let (space, name) = (status.space?, status.name());
+        let space = status.space?;
+        let name = status.name();
         let share = if space.quota > 0 {
             space.size as f64 / space.quota as f64
         } else {
             0.0
         };
-        let (free, is_full) = (space.size.saturating_sub(space.in_use), share >= FULL_SHARE);
+        let free = space.size.saturating_sub(space.in_use);
+        let is_full = share >= FULL_SHARE;
         let is_mostly_empty = free >= MIN_FREE_BYTES.max(space.in_use.saturating_mul(3));
         let full = format!("Member {name} has used {:.0}% of its quota", share * 100.0);
         let reclaim = format!("A defragmentation frees {}.", human_bytes(free));
@@ -87,7 +90,8 @@ impl Facts {
     }
 
     pub(super) fn member_syncs(&self, status: &MemberStatus) -> Option<Finding> {
-        let (all, slow) = (status.vitals.syncs, status.vitals.slow_syncs);
+        let all = status.vitals.syncs;
+        let slow = status.vitals.slow_syncs;
         if !has_slow_syncs(status) {
             return None;
         }
@@ -102,7 +106,8 @@ impl Facts {
             ),
             None => ("Look also for the clients that write the most.", self.top()),
         };
-        let (minutes, millis) = (SYNC_PERIOD.as_secs() / 60, SLOW_SYNC.as_millis());
+        let minutes = SYNC_PERIOD.as_secs() / 60;
+        let millis = SLOW_SYNC.as_millis();
         Some(Severity::Warning.finding(
             format!("Member {} has slow disk syncs", status.name()),
             format!("In the last {minutes} minutes, {slow} of {all} syncs of its log took over {millis} ms. Give it a faster disk, or one of its own. {advice}"),

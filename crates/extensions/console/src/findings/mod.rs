@@ -123,10 +123,14 @@ mod tests {
                 is_stele: true,
                 ..MemberStatus::default()
             };
-            (status.member.id, status.member.name) = (id, format!("m{id}"));
+            status.member.id = id;
+            status.member.name = format!("m{id}");
             status.member.client_urls = vec![format!("http://m{id}:2379")];
             let space = status.space.insert(SpaceReport::default());
-            (space.size, space.in_use, space.quota, space.applied) = (100, 90, 1000, 9000);
+            space.size = 100;
+            space.in_use = 90;
+            space.quota = 1000;
+            space.applied = 9000;
             status
         };
         Facts {
@@ -161,15 +165,14 @@ mod tests {
         };
         let days = members::EXPIRY_WARNING_SECONDS / members::SECONDS_PER_DAY;
         assert_has("EtcdCertificateExpiring", &format!("< {days} * 86400\n"));
-        let (minutes, tolerated) = (
-            ELECTION_PERIOD.as_secs() / 60,
-            cluster::MIN_LEADER_CHANGES - 1,
-        );
+        let minutes = ELECTION_PERIOD.as_secs() / 60;
+        let tolerated = cluster::MIN_LEADER_CHANGES - 1;
         assert_has(
             "EtcdFrequentLeaderChanges",
             &format!("[{minutes}m])) > {tolerated}\n"),
         );
-        let (minutes, seconds) = (SYNC_PERIOD.as_secs() / 60, SLOW_SYNC.as_secs_f64());
+        let minutes = SYNC_PERIOD.as_secs() / 60;
+        let seconds = SLOW_SYNC.as_secs_f64();
         assert_has("EtcdSlowDisk", &format!("[{minutes}m])) > {seconds}\n"));
 
         let advice = "let etcdutl recover choose the member";
@@ -236,7 +239,8 @@ mod tests {
     fn a_large_and_mostly_empty_database_is_defragmented() {
         let empty = |facts: &mut Facts| {
             let space = facts.members[1].space.as_mut().unwrap();
-            (space.size, space.quota) = (1 << 30, 8 << 30);
+            space.size = 1 << 30;
+            space.quota = 8 << 30;
         };
         assert_eq!(commands(empty), ["m2:2379 defrag --command-timeout=5m"]);
     }

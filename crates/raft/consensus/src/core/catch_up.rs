@@ -115,7 +115,8 @@ impl Core {
         if !self.may_be_old_copy || self.catch_up.is_some() {
             return;
         }
-        let (voters, own) = (self.conf_state().voters, self.config.id);
+        let voters = self.conf_state().voters;
+        let own = self.config.id;
         let other_voter = (voters == [own, leader] || voters == [leader, own]).then_some(leader);
         self.node.become_leaderless();
         self.catch_up = Some(CatchUp::new(self.committed(), other_voter, self.rng.bits()));
@@ -137,14 +138,16 @@ impl Core {
             Type::MsgRequestVote => {
                 let may_vote = is_current && (is_restored_alike || state.may_vote_for(message));
                 if may_vote {
-                    (state.confirmed, state.heard_at) = (true, self.ticks);
+                    state.confirmed = true;
+                    state.heard_at = self.ticks;
                     state.checks_appends = !is_restored_alike && message.context.is_empty();
                 }
                 may_vote
             }
             // The leader commits nothing in its term before this append is acknowledged.
             Type::MsgAppend if state.checks_appends && reveals_pending_change(message) => {
-                (state.confirmed, state.checks_appends) = (false, false);
+                state.confirmed = false;
+                state.checks_appends = false;
                 state.other_voter = None;
                 self.node.become_leaderless();
                 false
@@ -191,7 +194,8 @@ impl Core {
     /// During a recovery, returns the last index of a log that is still as a restore has left it.
     fn restored_at(&self) -> Option<u64> {
         let database_index = self.catch_up.as_ref()?.database_index;
-        let (last, (first, _)) = (self.last_position(), self.log_range());
+        let last = self.last_position();
+        let (first, _) = self.log_range();
         (last.term == 1 && first > last.index && database_index <= last.index).then_some(last.index)
     }
 
@@ -256,7 +260,8 @@ impl Core {
             }
             return;
         }
-        (state.confirmed, state.heard_at) = (true, self.ticks);
+        state.confirmed = true;
+        state.heard_at = self.ticks;
         self.node.follow_sender(response);
     }
 
@@ -280,7 +285,8 @@ impl Core {
                 "the leader counts on entries that this member has lost; forcing a new term"
             );
             self.node.leave_term(self.lost_in_term);
-            (self.lost_in_term, state.lost_since) = (0, None);
+            self.lost_in_term = 0;
+            state.lost_since = None;
         }
     }
 }

@@ -41,7 +41,8 @@ impl Core {
 
     /// Evicts the committed entries that do not fit into the tail.
     pub(super) fn evict(&mut self) {
-        let (committable, max_bytes) = (self.committable(), self.config.catchup_bytes);
+        let committable = self.committable();
+        let max_bytes = self.config.catchup_bytes;
         self.node.mut_store().evict(committable, max_bytes);
         if self.log_bytes() > SINGLE_MEMBER_TAIL_BYTES && self.is_single_member() {
             let applied = self.window.applied().min(committable);
@@ -86,7 +87,8 @@ impl Core {
 
     /// On a leader, returns the indexes after which the members can catch up from its log.
     pub(crate) fn needed_by_members(&self) -> impl Iterator<Item = u64> {
-        let (raft, log) = (&self.node.raft, self.node.store());
+        let raft = &self.node.raft;
+        let log = self.node.store();
         let base = log.first() - 1;
         // A member that has acknowledged nothing in this term needs the term's first entry.
         let is_retained = |id| self.leader.iter().any(|it| it.retained.contains_key(id));
@@ -111,7 +113,8 @@ impl Core {
         let (Some(leader), Some(snapshot)) = (&mut self.leader, &message.snapshot) else {
             return;
         };
-        let (index, first) = (snapshot.metadata.index, self.node.store().first());
+        let index = snapshot.metadata.index;
+        let first = self.node.store().first();
         let earlier = (leader.retained.get(&message.to))
             .filter(|it| it.snapshots < MAX_OVERLAPPING_SNAPSHOTS && it.after + 1 >= first);
         let retention = Retention {

@@ -15,7 +15,8 @@ impl Core {
             let Some((max_bytes, max_entries)) = self.window.room() else {
                 return;
             };
-            let (log, low) = (self.node.store(), self.window.delivered() + 1);
+            let log = self.node.store();
+            let low = self.window.delivered() + 1;
             if low < log.first() {
                 // A snapshot that is still being persisted has replaced the log; it is delivered
                 // next.

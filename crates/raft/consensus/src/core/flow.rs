@@ -126,7 +126,8 @@ impl Core {
 
     /// Requests the evicted entries that followers are ready to receive.
     pub(super) fn read_for_followers(&mut self) {
-        let (raft, log) = (&self.node.raft, self.node.store());
+        let raft = &self.node.raft;
+        let log = self.node.store();
         if raft.state != StateRole::Leader || !log.is_evicted(log.first()) {
             return;
         }

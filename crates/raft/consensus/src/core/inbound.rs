@@ -109,7 +109,8 @@ impl Core {
             self.node.mark_active(message.from);
         }
         for mut entry in message.take_entries() {
-            (entry.term, entry.index) = (0, 0);
+            entry.term = 0;
+            entry.index = 0;
             let queue = if entry.entry_type == eraftpb::EntryType::EntryNormal {
                 &mut self.proposals
             } else {
@@ -167,7 +168,8 @@ impl Core {
         let log = &self.node.raft.raft_log;
         // The leader never resends acknowledged entries, so each rejection would trigger the same
         // append again.
-        let (commit, last) = (message.index, log.last_index());
+        let commit = message.index;
+        let last = log.last_index();
         if message.term == self.lost_in_term && commit > last {
             return Err(StepError::LostLog { commit, last });
         }
@@ -190,7 +192,8 @@ impl Core {
     /// that this member has acknowledged, so part of the log was lost, and responding would make it
     /// count as stored.
     fn check_heartbeat(&mut self, message: &eraftpb::Message) -> Result<(), StepError> {
-        let (commit, last) = (message.commit, self.max_commit_from(message.term));
+        let commit = message.commit;
+        let last = self.max_commit_from(message.term);
         if commit <= last {
             self.lost_in_term = 0;
             return Ok(());
@@ -227,7 +230,8 @@ impl Core {
         let pre = message.get_msg_type() == Type::MsgRequestPreVoteResponse;
         let counted = candidate && pre == (raft.state == StateRole::PreCandidate);
         if counted && raft.prs().get(message.from).is_some() {
-            let (from, term) = (message.from, message.term);
+            let from = message.from;
+            let term = message.term;
             let mut tracker = raft.prs().clone();
             tracker.record_vote(from, !message.reject);
             let (granted, rejected, _) = tracker.tally_votes();

@@ -8,7 +8,8 @@ use super::Core;
 impl Core {
     /// Asserts how the indexes of the log relate, once `raft` has no Ready left.
     pub(super) fn assert_invariants(&self) {
-        let (raft, log) = (&self.node.raft.raft_log, self.node.store());
+        let raft = &self.node.raft.raft_log;
+        let log = self.node.store();
         debug_assert_eq!(
             log.last(),
             raft.last_index(),

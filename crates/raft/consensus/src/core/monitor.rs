@@ -100,7 +100,8 @@ impl Wait {
     fn tick(&mut self, index: u64, is_due: bool) {
         if index != self.index {
             self.previous = self.waiting.max(self.previous / 2);
-            (self.index, self.waiting) = (index, 0);
+            self.index = index;
+            self.waiting = 0;
         }
         self.waiting = if is_due { self.waiting + 1 } else { 0 };
     }

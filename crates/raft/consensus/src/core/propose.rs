@@ -161,7 +161,8 @@ impl Core {
     /// Steps the held conf changes, one at a time.
     fn flush_conf_changes(&mut self) {
         let raft = &self.node.raft;
-        let (term, is_leader) = (raft.term, raft.state == StateRole::Leader);
+        let term = raft.term;
+        let is_leader = raft.state == StateRole::Leader;
         // A successor would not know that it must check them again. They time out, as in etcd.
         if self.overlap_term.is_some_and(|it| it != term || !is_leader) {
             self.conf_changes.clear(&mut self.out.dropped);
@@ -172,7 +173,8 @@ impl Core {
             self.propose_entries(one);
         }
         if self.conf_changes.is_empty() {
-            (self.voters_at_hold, self.overlap_term) = (None, None);
+            self.voters_at_hold = None;
+            self.overlap_term = None;
             return;
         }
         if self.voters_at_hold.is_none() {
@@ -212,7 +214,8 @@ impl Core {
     /// Returns whether a held conf change was checked against other voters, and would now leave no
     /// responsive quorum. It then times out, as any overlapping change does in etcd.
     fn has_become_unsafe(&self, entry: &eraftpb::Entry) -> bool {
-        let (raft, voters) = (&self.node.raft, self.voter_set());
+        let raft = &self.node.raft;
+        let voters = self.voter_set();
         let is_outdated = self.voters_at_hold.as_ref().is_some_and(|it| *it != voters);
         if raft.state != StateRole::Leader || !is_outdated {
             return false;

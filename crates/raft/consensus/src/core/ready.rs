@@ -57,7 +57,8 @@ impl Core {
             self.campaign_wanted = false;
             return;
         }
-        let (applied, committed) = (raft.raft_log.applied, raft.raft_log.committed);
+        let applied = raft.raft_log.applied;
+        let committed = raft.raft_log.committed;
         let pending = self.node.store().has_conf_change(applied + 1, committed);
         if raft.promotable() && self.may_campaign() && !pending {
             self.campaign_wanted = false;
@@ -85,7 +86,8 @@ impl Core {
         if requests.is_empty() || raft.state != StateRole::Leader || self.vote_unsynced() {
             return;
         }
-        let (from, term) = (self.config.id, raft.term);
+        let from = self.config.id;
+        let term = raft.term;
         let responses = requests.into_iter().map(|request| {
             let entry = eraftpb::Entry {
                 data: request.context.into(),

@@ -38,8 +38,10 @@ struct Sent {
 impl Core {
     /// Steps an append, and drops its response if that is redundant.
     pub(super) fn step_append(&mut self, message: eraftpb::Message) {
-        let (has_entries, leader_commit) = (!message.entries.is_empty(), message.commit);
-        let (queued, committed) = (self.node.raft.msgs.len(), self.committed());
+        let has_entries = !message.entries.is_empty();
+        let leader_commit = message.commit;
+        let queued = self.node.raft.msgs.len();
+        let committed = self.committed();
         let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         if bytes >= MIN_LARGE_APPEND_BYTES {
             self.responses.large_until = self.ticks + REPEAT_DELAY_TICKS;

@@ -95,7 +95,8 @@ impl Core {
     /// drawn when the role, term or leader changes. A follower that would be a bad leader lets the
     /// others campaign first.
     pub(super) fn redraw_election_timeout(&mut self) {
-        let (raft, ticks) = (&self.node.raft, self.config.election_ticks as usize);
+        let raft = &self.node.raft;
+        let ticks = self.config.election_ticks as usize;
         let key = (raft.state, raft.term, raft.leader_id);
         if key != self.election_timeout.1 {
             if raft.state == StateRole::Candidate {

@@ -85,7 +85,8 @@ fn assert_read_is_served_after_the_break(group: &mut Group, id: u64) {
     group.run(3);
     group.loses = |_| false;
     group.run(1);
-    let (ids, result) = (vec![7], Ok(group.member(2).core.committed()));
+    let ids = vec![7];
+    let result = Ok(group.member(2).core.committed());
     assert_eq!(group.member(id).reads, [ReadOutcome { ids, result }]);
 }
 

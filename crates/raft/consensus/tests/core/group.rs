@@ -138,7 +138,8 @@ impl Group {
     /// Polls all members, and then delivers their messages. Returns whether any had output.
     fn exchange(&mut self) -> bool {
         let up_to_date = self.ids(|core| core.applied_index() == core.committed());
-        let (mut messages, mut is_busy) = (Vec::new(), false);
+        let mut messages = Vec::new();
+        let mut is_busy = false;
         for member in &mut self.members {
             if !member.wal_hangs {
                 let jobs = std::mem::take(&mut member.unsynced);

@@ -387,7 +387,8 @@ fn held_conf_change_is_judged_by_its_kind_and_member() {
         (AddLearnerNode, 6, true),
         (UpdateNode, 3, true),
     ] {
-        let (mut core, first) = (leader_of(&[1, 2, 3, 4], &[5]), change(RemoveNode, 4));
+        let mut core = leader_of(&[1, 2, 3, 4], &[5]);
+        let first = change(RemoveNode, 4);
         core.tick();
         core.propose_conf_change(&first, consensus::Handoff::default());
         core.propose_conf_change(&change(kind, id), consensus::Handoff::default());
@@ -528,7 +529,8 @@ fn decision_is_appended_in_its_term_and_never_held_or_forwarded() {
 
 #[test]
 fn callers_can_withdraw_held_proposals_after_a_pause() {
-    let (mut core, held) = (core(&[1, 2, 3], &[]), proposals(2));
+    let mut core = core(&[1, 2, 3], &[]);
+    let held = proposals(2);
     core.propose(held.clone());
     core.resumed();
     core.step(message(MessageType::MsgHeartbeat, 2, 3)).unwrap();
@@ -836,7 +838,8 @@ fn read_before_first_leader_is_served_by_it() {
     }
     settle(&mut core);
     core.step(message(MessageType::MsgHeartbeat, 3, 4)).unwrap();
-    let (ids, result) = (vec![8], Err(ReadError::LeaderChanged));
+    let ids = vec![8];
+    let result = Err(ReadError::LeaderChanged);
     assert_eq!(settle(&mut core).reads, [ReadOutcome { ids, result }]);
 }
 

@@ -73,7 +73,8 @@ fn fast_candidate_waits_for_a_voter_that_has_been_late_once() {
 /// Runs a leader under writes whose follower responds every `interval` ticks, as an etcd member
 /// does between two syncs. Returns the tick at which it steps down.
 fn steps_down_at(sync_ticks: u64, interval: u64) -> Option<u64> {
-    let (mut core, mut disk) = (leader(), Disk::default());
+    let mut core = leader();
+    let mut disk = Disk::default();
     disk.ticks = sync_ticks;
     (0..30 * TIMEOUT).find(|now| {
         core.propose(proposals(1));

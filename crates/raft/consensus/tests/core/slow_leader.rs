@@ -50,7 +50,8 @@ struct Service {
 
 /// Writes at member 2 in every tick.
 fn load(group: &mut Group, ticks: u64) -> Service {
-    let (mut service, mut gap) = (Service::default(), 0);
+    let mut service = Service::default();
+    let mut gap = 0;
     for _ in 0..ticks {
         let committed = group.member(2).core.committed();
         group.write(2);
@@ -420,11 +421,13 @@ fn hung_leader_is_replaced_however_often_it_has_been_before() {
         for round in 0..15 {
             let (leader, _) = group.leader();
             let member = group.member(leader);
-            (member.wal_hangs, member.apply_hangs) = (is_wal, !is_wal);
+            member.wal_hangs = is_wal;
+            member.apply_hangs = !is_wal;
             load(&mut group, timeouts * TIMEOUT + ELECTION);
             assert!(![0, leader].contains(&group.leader().0), "round {round}");
             let member = group.member(leader);
-            (member.wal_hangs, member.apply_hangs) = (false, false);
+            member.wal_hangs = false;
+            member.apply_hangs = false;
             group.run(TIMEOUT);
         }
     }
@@ -448,7 +451,8 @@ fn single_stalls_of_less_than_two_election_timeouts_keep_the_leader() {
 fn defragmentation_counts_as_a_hang_only_if_it_does_not_end() {
     let mut group = Group::new(3);
     let leader = group.member(1);
-    (leader.apply_hangs, leader.is_defragmenting) = (true, true);
+    leader.apply_hangs = true;
+    leader.is_defragmenting = true;
     group.write(1);
     assert_calm(&mut group, 30);
     group.run(2 * TIMEOUT + ELECTION);

@@ -51,7 +51,8 @@ fn follower_is_stuck_until_its_fault_ends() {
             group.run(1);
         }
         let member = group.member(3);
-        (member.wal_hangs, member.apply_hangs) = (false, false);
+        member.wal_hangs = false;
+        member.apply_hangs = false;
         group.loses = |_| false;
         group.run(TIMEOUT);
         assert_calm(&mut group, 5);
@@ -78,7 +79,8 @@ fn stall_of_all_members_changes_nothing() {
         let mut group = Group::new(3);
         for id in 1..=3 {
             let member = group.member(id);
-            (member.wal_hangs, member.apply_hangs) = (is_wal, !is_wal);
+            member.wal_hangs = is_wal;
+            member.apply_hangs = !is_wal;
         }
         (1..=3).for_each(|id| group.write(id));
         assert_calm(&mut group, 60);

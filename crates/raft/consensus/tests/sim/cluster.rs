@@ -201,7 +201,8 @@ impl Cluster {
 
     fn send(&mut self, message: Message) {
         let snapshot = message.r#type == MessageType::MsgSnap as i32;
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         let cut = self.sides.get(&from).unwrap_or(&0) != self.sides.get(&to).unwrap_or(&0);
         let lost = cut || self.rng.one_in(self.plan.drop);
         let delay = if self.rng.one_in(self.plan.late) {
@@ -482,7 +483,8 @@ impl fmt::Display for Cluster {
                 member.applied()
             )?;
             if let Some(core) = &member.core {
-                let (members, log) = (core.conf_state(), core.log_range());
+                let members = core.conf_state();
+                let log = core.log_range();
                 write!(
                     f,
                     " {:?} voters {:?} learners {:?}",

@@ -114,7 +114,8 @@ impl History {
     /// Checks log matching: if two logs hold the same entry, they are equal up to it.
     pub fn compare(a: &[Entry], b: &[Entry]) {
         let mut same_before = true;
-        let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());
+        let mut a = a.iter().peekable();
+        let mut b = b.iter().peekable();
         while let (Some(x), Some(y)) = (a.peek(), b.peek()) {
             match x.index.cmp(&y.index) {
                 std::cmp::Ordering::Less => drop(a.next()),

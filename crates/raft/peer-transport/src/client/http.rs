@@ -334,8 +334,11 @@ impl HttpPool {
             return;
         }
         let (mut ready, replacement) = oneshot::channel();
-        (connection.dialled, connection.replacement) = (Instant::now(), Some(replacement));
-        let (dialer, url, timeout) = (Arc::clone(&self.dialer), url.clone(), self.dial_timeout);
+        connection.dialled = Instant::now();
+        connection.replacement = Some(replacement);
+        let dialer = Arc::clone(&self.dialer);
+        let url = url.clone();
+        let timeout = self.dial_timeout;
         let dial = async move {
             let mut new = Pooled::open(dialer.as_ref(), &url, timeout).await.ok()?;
             // A peer can still reject a certificate after the handshake.

@@ -82,7 +82,8 @@ impl PeerClient {
                 .headers_mut()
                 .insert(headers::CLUSTER_ID, own.clone());
         }
-        let (http, path) = (Arc::clone(&self.http), path.to_owned());
+        let http = Arc::clone(&self.http);
+        let path = path.to_owned();
         let fetch = async move { http.fetch(&url, &path, request, timeout, max).await };
         let response = run_on(&self.runtime, fetch)
             .await

@@ -163,8 +163,9 @@ async fn accept(
         };
         match accepted {
             Ok(accepted) => {
-                let (acceptor, server, stop) =
-                    (Arc::clone(&acceptor), server.clone(), stop.clone());
+                let acceptor = Arc::clone(&acceptor);
+                let server = server.clone();
+                let stop = stop.clone();
                 connections.spawn(threads::task(async move {
                     let io = tokio::select! {
                         io = acceptor.accept(accepted) => io,

@@ -86,7 +86,8 @@ impl PeerServer {
         B::Error: std::fmt::Display,
     {
         let shared = self.members.shared();
-        let (local, from) = (shared.config.id_hex(), Hex(message.from));
+        let local = shared.config.id_hex();
+        let from = Hex(message.from);
         let index = message
             .snapshot
             .as_ref()

@@ -473,7 +473,8 @@ impl Applier {
 
     fn conf_change(&self, entry: Entry) -> Option<()> {
         let change = ConfChange::decode(entry.data).unwrap();
-        let (id, kind) = (change.node_id, change.r#type());
+        let id = change.node_id;
+        let kind = change.r#type();
         let conf_state = self
             .node
             .apply_conf_change(entry.index, Some(change))

@@ -338,7 +338,8 @@ prop_compose! {
 fn appends() -> impl Strategy<Value = Vec<Message>> {
     let step = (0..3_u64, 0..4_usize, 0..10_u64, any::<bool>());
     prop::collection::vec(step, 1..30).prop_map(|steps| {
-        let (mut term, mut index) = (1, 0);
+        let mut term = 1;
+        let mut index = 0;
         let mut log_term = 0;
         let mut all = Vec::new();
         for (back, count, commit, new_term) in steps {
@@ -397,7 +398,8 @@ proptest! {
     #[test]
     fn corrupt_streams_do_not_panic(all in appends(), at: prop::sample::Index, to: u8, size in 1..50_usize) {
         let mut encoder = MsgAppEncoder::default();
-        let (mut app, mut general) = (BytesMut::new(), BytesMut::new());
+        let mut app = BytesMut::new();
+        let mut general = BytesMut::new();
         for message in &all {
             encoder.encode(message, &mut app);
             encode_message(message, &mut general);

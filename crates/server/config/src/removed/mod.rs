@@ -122,7 +122,8 @@ impl Occurrence {
 pub(crate) fn split_variables(
     variables: &[(String, String)],
 ) -> (Vec<Occurrence>, Vec<(String, String)>) {
-    let (mut removed, mut rest) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut rest = Vec::new();
     for (name, value) in variables {
         let text = crate::environment::strip_carriage_return(value);
         let found = table::REMOVED

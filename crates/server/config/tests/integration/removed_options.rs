@@ -85,10 +85,8 @@ fn flag_variable_and_file_key_set_the_replacement_with_one_warning() {
 
 #[test]
 fn replacement_that_is_set_wins_in_any_order_and_from_any_source() {
-    let (old, new) = (
-        "--experimental-corrupt-check-time=7s",
-        "--corrupt-check-time=3s",
-    );
+    let old = "--experimental-corrupt-check-time=7s";
+    let new = "--corrupt-check-time=3s";
     for (config, warnings) in [
         start(&[old, new], &[]),
         start(&[new, old], &[]),

@@ -137,7 +137,8 @@ fn unopened(state: &LocalState) -> [Survey; 5] {
         state: state.clone(),
         ..survey(own(&[1, 2, 3], &[]))
     };
-    let (ids, contents) = (None, None);
+    let ids = None;
+    let contents = None;
     [
         Survey {
             is_empty: true,
@@ -249,7 +250,8 @@ fn run_of(survey: &Survey, intent: &Intent, evidence: &Evidence) -> Result<Run, 
 #[test]
 fn opening_the_log_decides_the_vote_and_revises_nothing_else() {
     for_all_runs(|survey, intent, evidence| {
-        let (input, state) = ((survey, intent, evidence), &survey.state);
+        let input = (survey, intent, evidence);
+        let state = &survey.state;
         let (lost, is_beyond_help) = match survey.log {
             LogSurvey::New { has_run } => (has_run.then_some(Gap::LostVolume), false),
             LogSurvey::EndsEarly {
@@ -284,7 +286,8 @@ fn opening_the_log_decides_the_vote_and_revises_nothing_else() {
 fn every_step_has_its_precondition() {
     let mut seen = std::collections::HashSet::new();
     for_all_starts(|survey, intent, evidence| {
-        let (input, state) = ((survey, intent, evidence), &survey.state);
+        let input = (survey, intent, evidence);
+        let state = &survey.state;
         let result = plan(survey, intent, evidence);
         let is_forced = |index| evidence.views().any(|it| *it == forced_at(index));
         let is_marked = state.removed_id().is_some();
@@ -333,7 +336,8 @@ fn a_removed_member_follows_a_forced_cluster_unless_it_has_written_beyond_the_fo
     let mut survey = survey(own(&[1, 2, 3], &[]));
     let step = |survey: &Survey, index| plan(survey, &auto_join(), &evidence(&[forced_at(index)]));
     assert_eq!(step(&survey, COMMITTED), Ok(Plan::SetAside(1)));
-    let (fork, last_write) = (COMMITTED - 1, COMMITTED);
+    let fork = COMMITTED - 1;
+    let last_write = COMMITTED;
     assert_eq!(
         step(&survey, fork),
         Err(Refusal::Forked { fork, last_write })

@@ -141,7 +141,8 @@ impl<'f> Replacement<'f> {
         if let Some(live) = &self.spread {
             return volumes::swap(self.fs, live, self.kept);
         }
-        let (fs, staged) = (self.fs, &self.staged);
+        let fs = self.fs;
+        let staged = &self.staged;
         let mut kept = Vec::new();
         // The database goes first: a migrated one is still correct with the old WAL, while the new
         // WAL lacks entries that the old database needs.
@@ -195,7 +196,8 @@ fn warn_of_links(dirs: &DataDir) {
 /// Creates the staging directory for the WAL in `dir`: next to it, or inside if `dir` is a mount
 /// point or its parent is not writable. A rename fails in exactly those cases.
 fn stage_log(fs: &dyn Fs, dir: &Path) -> Result<PathBuf, Error> {
-    let (inside, beside) = (dir.join("staging.tmp"), with_suffix(dir, ".staging.tmp"));
+    let inside = dir.join("staging.tmp");
+    let beside = with_suffix(dir, ".staging.tmp");
     remove_tree(fs, &inside)?;
     remove_tree(fs, &beside)?;
     create(fs, &inside)?;

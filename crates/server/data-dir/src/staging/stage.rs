@@ -87,8 +87,10 @@ impl<'f> Stage<'f> {
 
     /// Publishes the staged files durably. After an error no data is published.
     pub fn finish(mut self) -> Result<(), Error> {
-        let (fs, dirs) = (self.fs, &self.destination.dirs);
-        let (snap, wal) = (&self.destination.snap, &self.destination.wal);
+        let fs = self.fs;
+        let dirs = &self.destination.dirs;
+        let snap = &self.destination.snap;
+        let wal = &self.destination.wal;
         files::sync(fs, &self.layout.snap)?;
         for marker in &self.stale {
             dirs.remove_marker(fs, *marker)?;
@@ -150,7 +152,8 @@ fn lock_stagings(fs: &dyn Fs, to: &Destination) -> Result<Vec<(PathBuf, std::fs:
 fn half_published(fs: &dyn Fs, destination: &Destination) -> Vec<PathBuf> {
     let segment = destination.wal.dir.join(FIRST_SEGMENT);
     let read = |path: &Path| files::read(fs, path, MARKER_BYTES).unwrap_or_default();
-    let (prefix, snap) = (read(&segment), &destination.snap);
+    let prefix = read(&segment);
+    let snap = &destination.snap;
     let mut markers = snap.possible_stagings.iter().map(|dir| dir.join(MARKER));
     if prefix.is_empty() || !markers.any(|marker| read(&marker) == prefix) {
         return Vec::new();
@@ -179,7 +182,8 @@ mod tests {
     #[test]
     fn a_second_restore_to_the_same_place_is_rejected_and_removes_nothing() {
         let dir_root = tempfile::tempdir().unwrap();
-        let (data, log) = (dir_root.path().join("data"), dir_root.path().join("log"));
+        let data = dir_root.path().join("data");
+        let log = dir_root.path().join("log");
         let first = Stage::begin(
             &RealFs,
             &DataDir::new(&data, Some(&log)),
@@ -198,7 +202,8 @@ mod tests {
     #[allow(clippy::disallowed_methods)] // the files need not be durable
     fn only_the_unused_wal_of_an_interrupted_restore_is_removed() {
         let dir_root = tempfile::tempdir().unwrap();
-        let (data, log) = (dir_root.path().join("data"), dir_root.path().join("log"));
+        let data = dir_root.path().join("data");
+        let log = dir_root.path().join("log");
         let staging = dir_root.path().join("data.restoring");
         for dir in [&log, &staging] {
             std::fs::create_dir(dir).unwrap();

@@ -184,7 +184,8 @@ impl Chunks {
         }
         let chunk = ready!(self.stream.poll_next_unpin(cx));
         let (chunk, has_backlog) = chunk.unwrap_or_else(|| Err(Status::ok("")))?;
-        (self.has_backlog, self.must_yield) = (has_backlog, !has_backlog);
+        self.has_backlog = has_backlog;
+        self.must_yield = !has_backlog;
         Poll::Ready(Ok(chunk))
     }
 }

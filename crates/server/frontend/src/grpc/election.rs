@@ -171,7 +171,8 @@ impl<F: Frontend> Services<F> {
     ) -> Result<(), Status> {
         let electionpb::LeaderRequest { name } = single_message(&mut call, &out.tally).await?;
         let queue = WaitQueue::new(&name);
-        let (mut caller, mut is_pinned) = (call.caller(), false);
+        let mut caller = call.caller();
+        let mut is_pinned = false;
         let mut last = None;
         loop {
             let response = self.recipe_range(&caller, queue.first()).await;

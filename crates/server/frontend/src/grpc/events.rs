@@ -100,11 +100,13 @@ impl<F: Frontend> WatchResponses<F> {
 
     /// Returns an item's only chunk, or makes it the current item.
     fn begin_item(&mut self, item: WatchItem) -> Option<Bytes> {
-        let (started, header) = (Instant::now(), self.services.member.header());
+        let started = Instant::now();
+        let header = self.services.member.header();
         let (kind, message) = match &item.body {
             Body::Events(events) => {
                 let state = (item.revision, header.raft_term);
-                let (headers, offset) = (&self.services.headers, frame::HEADER_BYTES);
+                let headers = &self.services.headers;
+                let offset = frame::HEADER_BYTES;
                 let small =
                     headers.small_watch_response(offset, state, item.watch_id, events.in_memory());
                 let Some(mut message) = small else {
@@ -174,11 +176,13 @@ impl<F: Frontend> WatchResponses<F> {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let (encoder, started) = (&mut item.encoder, Instant::now());
+        let encoder = &mut item.encoder;
+        let started = Instant::now();
         if !encoder.is_in_message()
             && let Some(message) = encoder.begin_message(frame::header)
         {
-            let (origin, sent) = (&self.origin, frame::HEADER_BYTES + message.length);
+            let origin = &self.origin;
+            let sent = frame::HEADER_BYTES + message.length;
             (self.services).record_events(origin, encoder.events(), started, sent);
             let kind = WatchResponseKind::Events(message.events);
             self.begin_message(kind, started, message.length);
@@ -186,7 +190,8 @@ impl<F: Frontend> WatchResponses<F> {
         if let Some(chunk) = encoder.next_cached_chunk(&*self.history) {
             return self.finish_chunk((item, chunk), cx);
         }
-        let (member, history) = (Arc::clone(&self.services.member), Arc::clone(&self.history));
+        let member = Arc::clone(&self.services.member);
+        let history = Arc::clone(&self.history);
         let encode = move || {
             let chunk = item.encoder.next_chunk(&*history);
             (item, chunk)
@@ -319,7 +324,8 @@ impl<F: Frontend> Feed for WatchResponses<F> {
         let Some(Current::Chunked(item)) = &self.current else {
             return None;
         };
-        let (member, history) = (Arc::clone(&self.services.member), Arc::clone(&self.history));
+        let member = Arc::clone(&self.services.member);
+        let history = Arc::clone(&self.history);
         let next = move |encoder| preview_chunk(Arc::clone(&member), Arc::clone(&history), encoder);
         Some(futures_util::stream::try_unfold(item.encoder.clone(), next).boxed())
     }

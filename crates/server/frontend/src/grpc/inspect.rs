@@ -13,7 +13,8 @@ use super::tally::Tally;
 impl<F: Frontend> Services<F> {
     pub(super) async fn top(&self, call: &mut Call, tally: &Tally) -> Result<TopResponse, Status> {
         let request: TopRequest = self.receive_with(call, tally, |_| Needs::LocalData).await?;
-        let (caller, read) = (call.caller(), || self.top_lists(request));
+        let caller = call.caller();
+        let read = || self.top_lists(request);
         let top = self.member.read_as(&caller, Requirement::Root, read);
         Ok(top.await?)
     }

@@ -60,7 +60,8 @@ impl<F: Frontend> Services<F> {
         mut call: Call,
         out: ResponseSender,
     ) -> Result<(), Status> {
-        let (caller, origin) = (call.caller(), self.origin(&call));
+        let caller = call.caller();
+        let origin = self.origin(&call);
         let leaves_if_stuck = call.requires_leader() && call.fails_over();
         let mut renewals = self.member.lease_keep_alive(&caller, leaves_if_stuck);
         let earliest_end = out.tally.started() + MIN_AGE_AT_STOP;
@@ -70,7 +71,8 @@ impl<F: Frontend> Services<F> {
             Box::pin(tokio::time::sleep_until(earliest_end.into())).await;
         });
         let mut stopped = WakeGated::new(stopped.as_mut());
-        let (mut pending, boundary) = (Pending::default(), call.messages.boundary_flag());
+        let mut pending = Pending::default();
+        let boundary = call.messages.boundary_flag();
         // How the stream ends after the pending requests, once that is known.
         let mut end = None;
         loop {

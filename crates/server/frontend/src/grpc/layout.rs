@@ -64,7 +64,8 @@ impl Layout {
 
     /// Appends a field whose message `lay_out` appends.
     fn nested(&mut self, field: u32, lay_out: impl FnOnce(&mut Self)) {
-        let (position, before) = (self.pieces.len(), self.length);
+        let position = self.pieces.len();
+        let before = self.length;
         self.pieces.push_back(Piece::Encoded(Bytes::new()));
         lay_out(self);
         let mut prefix = Vec::new();

@@ -131,8 +131,11 @@ impl<F: Frontend> InlineRenewals<F> {
         let request = pb::LeaseKeepAliveRequest::decode(message).ok()?;
         let services = &self.services;
         // The header reflects the state before the renewal.
-        let (state, id, start) = (services.member.header(), request.id, out.len());
-        let (header, ttl) = (None, services.member.lease_renew_now(id, at)?);
+        let state = services.member.header();
+        let id = request.id;
+        let start = out.len();
+        let header = None;
+        let ttl = services.member.lease_renew_now(id, at)?;
         frame::put_header(out, 0);
         services.headers.put(state.revision, state.raft_term, out);
         pb::LeaseKeepAliveResponse { header, id, ttl }.encode_raw(out);

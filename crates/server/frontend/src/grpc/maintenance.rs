@@ -66,7 +66,8 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashResponse, Status> {
         let pb::HashRequest {} = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        let (caller, started) = (call.caller(), Instant::now());
+        let caller = call.caller();
+        let started = Instant::now();
         let read = || self.member.hash();
         let hash = self.member.read_as(&caller, Requirement::Root, read);
         let hash = hash.await?;
@@ -86,7 +87,8 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::HashKvResponse, Status> {
         let request: pb::HashKvRequest = self.receive_with(call, tally, |_| Needs::Voter).await?;
-        let (caller, started) = (call.caller(), Instant::now());
+        let caller = call.caller();
+        let started = Instant::now();
         let read = || self.member.hash_kv(request.revision);
         let response = self.member.read_as(&caller, Requirement::Root, read);
         let response = response.await?;

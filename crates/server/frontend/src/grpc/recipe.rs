@@ -214,8 +214,10 @@ impl<F: Frontend> Services<F> {
 
     /// Returns a guard that deletes `key` if it still has the create revision `created`.
     pub(super) fn cleanup_guard(&self, caller: &Caller, key: &Bytes, created: i64) -> CleanupGuard {
-        let (member, caller) = (Arc::clone(&self.member), caller.clone());
-        let (request, failover_time) = (release(key, created), 3 * self.settings.election_timeout);
+        let member = Arc::clone(&self.member);
+        let caller = caller.clone();
+        let request = release(key, created);
+        let failover_time = 3 * self.settings.election_timeout;
         CleanupGuard::new(async move {
             let caller = member.pin_identity(&caller).await;
             let delete = || member.txn(&caller, request.clone());

@@ -211,7 +211,8 @@ impl<R: Relay> RelayServer<R> {
     ) -> http::Response<ResponseBody> {
         let tally = Arc::new(tally);
         let relay = Arc::clone(&self.relay);
-        let (method, timeout) = (info.method, info.timeout);
+        let method = info.method;
+        let timeout = info.timeout;
         let requests = Requests {
             messages,
             tally: Arc::clone(&tally),
@@ -236,7 +237,8 @@ impl<R: Relay> RelayServer<R> {
 }
 
 fn split(call: Call, remote: Option<SocketAddr>) -> (CallInfo, frame::Messages) {
-    let (method, timeout) = (call.method, call.timeout);
+    let method = call.method;
+    let timeout = call.timeout;
     let (headers, messages) = call.into_parts();
     let info = CallInfo {
         method,

@@ -193,7 +193,8 @@ impl<F: Frontend> Services<F> {
     /// A gRPC client's refusal is `REFUSED_STREAM`, after which gRPC itself tries the next endpoint. Any of etcd's
     /// errors would be final for Go's `KeepAliveOnce`, and would cost a watch another login.
     async fn hold_stream(&self, call: &mut Call) -> Option<Response<ResponseBody>> {
-        let (kind, needs) = (call.method.info().kind, Needs::of_stream(call.method));
+        let kind = call.method.info().kind;
+        let needs = Needs::of_stream(call.method);
         let is_held = kind != Kind::Unary && needs == Needs::Cluster;
         let entrant = call.entrant(Instant::now()).filter(|_| is_held)?;
         if kind == Kind::ServerStream && call.is_from_grpc_library() {
@@ -513,7 +514,8 @@ struct PreparedCalls<F> {
 
 impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
     fn call(&self, timeout: Option<HeaderValue>, body: Incoming) -> ResponseFuture {
-        let (head, max) = (Arc::clone(&self.head), self.services.max_receive_bytes());
+        let head = Arc::clone(&self.head);
+        let max = self.services.max_receive_bytes();
         let call = begin(head, timeout.as_ref(), body, max);
         self.response_type.apply(match call {
             Ok(mut call) => {

@@ -50,16 +50,15 @@ impl<F: Frontend> SingleRenewal<F> {
 /// Serves the first request if it has arrived and no other member has to be contacted. Returns the
 /// framed response.
 fn renew_now<F: Frontend>(opened: &OpenStream<F>, call: &mut Call) -> Option<Bytes> {
-    let (services, tally) = (&opened.services, &opened.tally);
+    let services = &opened.services;
+    let tally = &opened.tally;
     let has_short_deadline = call.timeout.is_some_and(|timeout| timeout <= SETUP_DELAY);
     if has_short_deadline || !services.member.is_ready(false) {
         return None;
     }
     let message = frame::first_complete_message(call.messages.peek())?;
-    let (id, received) = (
-        pb::LeaseKeepAliveRequest::decode(message).ok()?.id,
-        message.len(),
-    );
+    let id = pb::LeaseKeepAliveRequest::decode(message).ok()?.id;
+    let received = message.len();
     // The header reflects the state before the renewal.
     let header = Some(services.member.header());
     let ttl = services.member.lease_renew_now(id, tally.started())?;

@@ -58,14 +58,16 @@ impl<F: Frontend> Services<F> {
         out: ResponseSender,
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
-        let (caller, need) = (call.caller(), Requirement::Root);
+        let caller = call.caller();
+        let need = Requirement::Root;
         self.member.authorize(&caller, need).await?;
         let mut memory = reserve_download().await?;
         let started = Instant::now();
         let deadline = call.deadline(out.tally.started());
         let read = || self.member.snapshot(deadline);
         let snapshot = self.member.read_as(&caller, need, read).await?;
-        let (length, size) = (snapshot.length, go_compat::human_bytes(snapshot.length));
+        let length = snapshot.length;
+        let size = go_compat::human_bytes(snapshot.length);
         let version = snapshot.version.clone();
         tracing::info!(
             "total-bytes" = length,

@@ -82,10 +82,12 @@ impl StallCheck {
     /// arriving. The length of a turn is up to the client, and about 1 MiB in gRPC's C core.
     fn is_stalled(&mut self, buffered: u64, now: Intake) -> bool {
         self.silent_checks = self.silent_checks.saturating_add(1);
-        let (received, sent) = (now.bytes - self.seen.bytes, now.sent - self.seen.sent);
+        let received = now.bytes - self.seen.bytes;
+        let sent = now.sent - self.seen.sent;
         if received + sent >= PROGRESS_BYTES {
             if now.calls > self.seen.calls {
-                (self.seen.calls, self.seen.newest_stream) = (now.calls, now.newest_stream);
+                self.seen.calls = now.calls;
+                self.seen.newest_stream = now.newest_stream;
             }
             let is_ahead = now.last_stream <= self.seen.newest_stream;
             let (checks, bytes) = self.overtaken;
@@ -94,10 +96,14 @@ impl StallCheck {
             } else {
                 (checks + 1, bytes + received + sent)
             };
-            (self.seen.bytes, self.seen.sent, self.silent_checks) = (now.bytes, now.sent, 0);
+            self.seen.bytes = now.bytes;
+            self.seen.sent = now.sent;
+            self.silent_checks = 0;
         }
         if buffered >= self.buffered + PROGRESS_BYTES {
-            (self.buffered, self.silent_checks, self.overtaken) = (buffered, 0, (0, 0));
+            self.buffered = buffered;
+            self.silent_checks = 0;
+            self.overtaken = (0, 0);
             self.seen.newest_stream = now.newest_stream;
         }
         let round = 2 * PROGRESS_BYTES * self.seen.calls as u64;

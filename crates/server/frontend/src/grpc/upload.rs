@@ -80,7 +80,8 @@ impl Upload {
             status
         })?;
         held.charge.set(0);
-        (held.is_granted, held.stall_check) = (true, None);
+        held.is_granted = true;
+        held.stall_check = None;
         Poll::Ready(Ok(true))
     }
 
@@ -95,7 +96,8 @@ impl Upload {
         if buffered == 0 {
             return Poll::Pending;
         }
-        let (is_shared, body) = (self.client.is_none(), body.and_then(Incoming::as_http2));
+        let is_shared = self.client.is_none();
+        let body = body.and_then(Incoming::as_http2);
         let held = self.held();
         match &mut held.reservation {
             Some(room) => room.set_depends_on_client(true),

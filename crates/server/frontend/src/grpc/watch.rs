@@ -36,7 +36,8 @@ impl<F: Frontend> Services<F> {
             Ok(opened) => opened,
             Err(rejection) => return *rejection,
         };
-        let (services, tally) = (&opened.services, &opened.tally);
+        let services = &opened.services;
+        let tally = &opened.tally;
         let (control, receiver) = services.member.watch_hub().stream(StreamConfig::default());
         let origin = services.origin(&call);
         control.set_origin(origin.clone());
@@ -90,7 +91,8 @@ impl<F: Frontend> Services<F> {
         tally: Arc<Tally>,
     ) -> Result<(), Status> {
         let mut ticks = ticker(self.settings.watch_progress_interval);
-        let (mut half_closed, mut has_start_revision) = (false, false);
+        let mut half_closed = false;
+        let mut has_start_revision = false;
         let mut spans = Vec::new();
         let caller = call.caller();
         loop {
@@ -165,7 +167,8 @@ impl<F: Frontend> Services<F> {
             entry.finish(error.clone().map(Status::from).as_ref());
         }
         let error = error?;
-        let (code, text) = (error.code(), error.text());
+        let code = error.code();
+        let text = error.text();
         Some(format!("rpc error: code = {code:?} desc = {text}"))
     }
 }

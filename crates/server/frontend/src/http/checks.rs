@@ -127,7 +127,8 @@ impl<F: Frontend> Endpoints<F> {
             );
         }
         if !reasons.is_empty() {
-            let (path, reason) = (uri.path(), reasons.join("\n"));
+            let path = uri.path();
+            let reason = reasons.join("\n");
             tracing::error!(path, reason, "status-code" = 503, "Health check error");
             return reply::error(StatusCode::SERVICE_UNAVAILABLE, &lines);
         }

@@ -15,7 +15,8 @@ use crate::grpc::{SMALL_BYTES, Upload};
 /// # Errors
 /// The member is short of memory, and has rejected or evicted the request.
 pub async fn collect(body: &mut Incoming, limit: usize) -> Result<Option<Vec<u8>>, Status> {
-    let (mut upload, mut bytes) = (Upload::default(), Vec::new());
+    let mut upload = Upload::default();
+    let mut bytes = Vec::new();
     poll_fn(|cx| {
         loop {
             if bytes.len() > SMALL_BYTES && ready!(upload.poll_room(cx, limit, bytes.len()))? {

@@ -75,7 +75,8 @@ impl<F: Frontend> Endpoints<F> {
         }
         match gateway {
             Some(gateway) if gateway.serves(path) => {
-                let (original_path, path) = (original_path.to_owned(), decoded.into_owned());
+                let original_path = original_path.to_owned();
+                let path = decoded.into_owned();
                 gateway.serve(request, &path, &original_path).await
             }
             _ => self.route(request).await,

@@ -202,7 +202,8 @@ impl Fake {
     fn range_response(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
         let kvs = self.kvs.read().unwrap();
         let inside = |kv: &&RawKv| {
-            let (key, end) = (kv.key(), &request.range_end);
+            let key = kv.key();
+            let end = &request.range_end;
             match &end[..] {
                 b"" => key == request.key,
                 b"\0" => key >= request.key,
@@ -510,7 +511,8 @@ impl Maintenance for Fake {
         if revision > 7 {
             return Err(Error::FutureRev);
         }
-        let (header, hash_revision) = (Some(self.header()), revision);
+        let header = Some(self.header());
+        let hash_revision = revision;
         Ok(pb::HashKvResponse {
             header,
             hash: 5,
@@ -626,7 +628,8 @@ impl TestServer {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             (listener.local_addr().unwrap(), listener)
         };
-        let ((client, on_client), (at_metrics, on_metrics)) = (bind(), bind());
+        let (client, on_client) = bind();
+        let (at_metrics, on_metrics) = bind();
         let handler = ClientHandler::new(Some(services), Some(Arc::clone(&endpoints)), filter);
         threads
             .serve(on_client, handler, Options::default())

@@ -38,7 +38,8 @@ impl KeepAlive for FakeRenewals {
         if self.ids == [PATIENT_LEASE] {
             return Poll::Pending;
         }
-        let (id, header) = (self.ids.pop_front().unwrap(), Some(self.header));
+        let id = self.ids.pop_front().unwrap();
+        let header = Some(self.header);
         let ttl = if id > 0 { id + 1 } else { 0 };
         let response = (id != 0).then_some(pb::LeaseKeepAliveResponse { header, id, ttl });
         let result = response.ok_or(api::Error::NoLeader);
@@ -214,7 +215,8 @@ fn idle_stream_notices_leader_loss_and_shutdown() {
 )]
 fn new_stream_still_renews_during_a_shutdown() {
     let mut server = TestServer::start();
-    let (address, opened) = (server.client, Instant::now());
+    let address = server.client;
+    let opened = Instant::now();
     let mut stream = Stream::open(&server, &[], 0, &request(-1));
     assert_eq!(stream.next(), Ok(0));
     let stopping = threads::spawn("stop", move || server.stop()).unwrap();

@@ -87,7 +87,8 @@ async fn keep_alive_order_is_independent_of_framing() {
         }
         drop(sender);
         let body = response.await.unwrap();
-        let (mut rest, mut responses) = (&body[..], Vec::new());
+        let mut rest = &body[..];
+        let mut responses = Vec::new();
         while let Some((head, tail)) = rest.split_first_chunk::<5>() {
             let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
             let (message, tail) = tail.split_at(length);

@@ -165,7 +165,8 @@ impl Applier {
 
     fn apply_entries(&mut self, entries: Vec<Entry>) -> Result<ApplyFlow, Fatal> {
         debug_assert!(self.pause.is_none(), "entries overtake a paused one");
-        let (mut wakes, mut last) = (WakeBatch::default(), None);
+        let mut wakes = WakeBatch::default();
+        let mut last = None;
         let mut entries = entries.into_iter();
         let mut count = 0_usize;
         // The Ready loop must not block, so it applies only batches that have room.
@@ -193,7 +194,8 @@ impl Applier {
             }
             self.observe(&entry);
             self.snapshots.add_entry(entry.data.len());
-            (last, count) = (Some(entry.index), count + 1);
+            last = Some(entry.index);
+            count = count + 1;
             if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.announce_applied(entry.index, &mut wakes);
             }
@@ -267,7 +269,8 @@ impl Applier {
 
     /// Installs the database that came with a snapshot. It was validated when it arrived.
     fn replace_database(&mut self, snapshot: &Snapshot) -> Result<(), Fatal> {
-        let (member, index) = (&self.member, snapshot.metadata.index);
+        let member = &self.member;
+        let index = snapshot.metadata.index;
         let database = self.snapshotter.find_db(index);
         let database = database.map_err(|error| Fatal::Restore(error.to_string()))?;
         markers::replace_database(member, &database, |corrupt| {

@@ -38,7 +38,8 @@ impl ConsensusHooks {
         if self.member.set(Arc::clone(member)).is_err() {
             unreachable!("the consensus hooks were connected twice");
         }
-        let (now, before) = (*reported, Leadership::default());
+        let now = *reported;
+        let before = Leadership::default();
         member.on_leadership_change(&LeadershipChange { now, before });
     }
 }

@@ -78,7 +78,8 @@ impl Applier {
 
     /// Fails an entry on a single member, and keeps it from members that join later: they would apply it successfully.
     fn fail(&mut self, entry: &Entry, waiter: Option<Waiter>) -> Result<(), Fatal> {
-        let (index, term) = (entry.index, entry.term);
+        let index = entry.index;
+        let term = entry.term;
         if !may_fail_entry(&self.member, index) {
             return Err(Fatal::CorruptRecord);
         }

@@ -59,7 +59,8 @@ impl State {
             membership,
             deferred_scan,
         } = stored;
-        let (member_id, backend) = (settings.raft.id, &backend);
+        let member_id = settings.raft.id;
+        let backend = &backend;
         let extensions = Arc::<Extensions>::default();
         let observer = CompactionObserver(Arc::clone(metrics), Arc::clone(&extensions));
         let store = mvcc::Config {
@@ -191,7 +192,8 @@ fn recover_leases(
     settings: &Settings,
     attached: Vec<(i64, bytes::Bytes)>,
 ) -> Result<Lessor, StartError> {
-    let (ticks, heartbeat) = (config.election_ticks() as u32, config.heartbeat_interval);
+    let ticks = config.election_ticks() as u32;
+    let heartbeat = config.heartbeat_interval;
     let mut leases = lease::Config::new(lease::min_ttl(ticks, heartbeat));
     leases.retry_interval = settings.limits.request_timeout;
     if config.feature_gates.is_enabled(Feature::LeaseCheckpoint) {

@@ -63,7 +63,8 @@ struct Original {
 impl Original {
     fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
-        let (config, (sender, events)) = (config(home.path()), channel());
+        let config = config(home.path());
+        let (sender, events) = channel();
         let observers = observers(&sender);
         let open = || boot_with(&real_fs(), &config, &observers, small_segments()).unwrap();
         let member = launch(&config, open(), &sender, events);
@@ -160,7 +161,8 @@ fn io_error_at_any_step_of_the_snapshot_loses_nothing() {
     for kind in [Create, Remove, SetLen, Sync, SyncDir, Write] {
         let ops = (0..faultless.op_count()).filter(|op| faultless.op_kind(*op) == Some(kind));
         for (skip, _) in (0..).zip(ops) {
-            let (dir, image) = (original.copy(), tempfile::tempdir().unwrap());
+            let dir = original.copy();
+            let image = tempfile::tempdir().unwrap();
             let disk = full_disk(dir.path());
             disk.fail(Fault {
                 kind,

@@ -10,7 +10,8 @@ pub(crate) fn log_closing_rollback(member: &Member, oldest: Version) {
     if oldest >= member.release.cluster() || member.membership().downgrade().is_enabled() {
         return;
     }
-    let (old, new) = (oldest.short(), member.release.short());
+    let old = oldest.short();
+    let new = member.release.short();
     let prevention = if membership::select_release(&old).is_ok() {
         format!("; to prevent that, start the members with --act-as-release={old}")
     } else {

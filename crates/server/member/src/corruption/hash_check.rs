@@ -282,7 +282,8 @@ async fn compare_compaction(
     responses: &[(Peer, HashResponse)],
     checked: &mut i64,
 ) -> bool {
-    let (id, all) = (Hex(member.id), responses.len());
+    let id = Hex(member.id);
+    let all = responses.len();
     let mut members = BTreeMap::from([(own.hash, vec![member.id])]);
     let mut compared = 0;
     for (other, response) in responses {

@@ -98,7 +98,8 @@ pub(crate) fn replace_database(
     let image = SnapshotImage::open(Arc::clone(&member.files.fs), database);
     let position = image.and_then(|image| Ok(image.view()?.position()));
     let index = position.map_err(|e| failed(&e))?.unwrap_or_default().index;
-    let (dirs, fs) = (&member.files.dirs, member.files.fs.as_ref());
+    let dirs = &member.files.dirs;
+    let fs = member.files.fs.as_ref();
     let corrupt = dirs.received_list(fs, index).map_err(|e| failed(&e))?;
     let mut markers = member.corruption.markers.lock();
     // The snapshot is already in the WAL, so a restart from this point on installs it too.

@@ -180,7 +180,8 @@ impl Corruption {
                 .map(|reason| format!("data has diverged: {reason}")),
         );
         if let Some(first) = records.first() {
-            let (count, revision) = (records.len(), first.revision().unwrap_or_default().main);
+            let count = records.len();
+            let revision = first.revision().unwrap_or_default().main;
             errors.push(format!(
                 "unrepaired corrupt records: {count}, the first at revision {revision}"
             ));

@@ -236,7 +236,9 @@ impl Shutdown {
     /// Marks the data directory so that the member does not start again, stops serving, awaits
     /// `notify_peers`, and shuts the server down.
     pub async fn on_corruption(&self, reason: &str, notify_peers: impl Future<Output = ()>) {
-        let (member, files, text) = (&self.0, self.0.files.clone(), reason.to_owned());
+        let member = &self.0;
+        let files = self.0.files.clone();
+        let text = reason.to_owned();
         let mark = move || files.dirs.mark_diverged(files.fs.as_ref(), &text);
         if let Ok(Err(error)) = member.runtime.blocking("marker", mark).await {
             tracing::error!(%error, "failed to mark the data directory");

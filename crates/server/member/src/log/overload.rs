@@ -33,7 +33,8 @@ pub(crate) async fn retry(
     mut attempt: impl FnMut() -> Result<(), api::Error>,
 ) -> Result<(), api::Error> {
     let _charge = charge_delay(bytes).ok_or(api::Error::TooManyRequests)?;
-    let (deadline, mut pause) = (runtime.now() + MAX_DELAY, FIRST_PAUSE);
+    let deadline = runtime.now() + MAX_DELAY;
+    let mut pause = FIRST_PAUSE;
     while runtime.now() < deadline {
         runtime.sleep(pause).await;
         match attempt() {

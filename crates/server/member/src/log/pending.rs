@@ -341,8 +341,10 @@ mod tests {
     #[test]
     fn expired_request_fails_once_and_is_removed() {
         block_on(async {
-            let (pending, begin) = (Pending::default(), Instant::now());
-            let (old, young) = (begin, begin + Duration::from_secs(6));
+            let pending = Pending::default();
+            let begin = Instant::now();
+            let old = begin;
+            let young = begin + Duration::from_secs(6);
             let (slow, _) = pending.register(1, proposed(1, "a"), old);
             let (_fast, _) = pending.register(17, proposed(17, "b"), young);
             let limit = Duration::from_secs(7);

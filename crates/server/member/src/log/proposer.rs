@@ -120,7 +120,8 @@ impl Log {
     /// applied locally. With a `term`, fails with `NotLeader` unless this member can append it at once
     /// as the leader of that term.
     pub async fn propose(&self, info: Option<AuthInfo>, op: Op, term: Option<u64>) -> Outcome {
-        let (id, began) = (self.next_id(), self.runtime.now());
+        let id = self.next_id();
+        let began = self.runtime.now();
         let request = Request {
             id,
             username: info

@@ -301,7 +301,8 @@ mod tests {
     #[test]
     fn expired_round_fails_its_readers_and_starts_the_next() {
         block_on(async {
-            let (reads, begin) = (PendingReads::default(), Instant::now());
+            let reads = PendingReads::default();
+            let begin = Instant::now();
             let (wait, _) = join(&reads, begin);
             let (_next, _) = join(&reads, begin);
             let limit = Duration::from_secs(7);

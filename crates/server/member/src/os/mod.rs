@@ -69,7 +69,8 @@ pub struct Inputs<'a> {
 
 impl Inputs<'_> {
     fn sockets(&self, runtime: &PeerRuntime, boot: &Boot, shortcuts: Shortcuts) -> SocketNetwork {
-        let (id, cluster_id) = (boot.member_id, boot.cluster_id);
+        let id = boot.member_id;
+        let cluster_id = boot.cluster_id;
         let urls = self.config.advertise_peer_urls.iter();
         let urls = urls.map(ToString::to_string).collect();
         let mut config = peer_transport::Config::new(id, cluster_id, boot.release(), urls);

@@ -174,7 +174,8 @@ impl<'a> Stream<'a> {
         let Request {
             id, header, result, ..
         } = self.requests.pop_front_if(|it| it.result.is_some())?;
-        (self.first, self.stuck_timer) = (self.first + 1, None);
+        self.first = self.first + 1;
+        self.stuck_timer = None;
         if self.requests.is_empty() {
             // An idle stream keeps the memory for one request.
             self.requests.shrink_to(4);
@@ -236,7 +237,8 @@ impl KeepAlive for Stream<'_> {
         }
         ready!(self.poll_stuck(cx));
         // After `no leader`, Go's client would stop renewing the leases that require one.
-        let (id, result) = (self.requests[0].id, Err(Error::Timeout));
+        let id = self.requests[0].id;
+        let result = Err(Error::Timeout);
         Poll::Ready(KeepAliveReply { id, result })
     }
 

@@ -242,7 +242,8 @@ impl Member {
         }
         let change = change.encode(self.log.next_id());
         self.log.propose_conf_change(&change).await?;
-        let (kind, node_id) = (change.r#type(), change.node_id);
+        let kind = change.r#type();
+        let node_id = change.node_id;
         tracing::info!(
             "local-member-id" = %go_compat::Hex(self.id),
             "raft-conf-change" = format!("ConfChange{kind:?}"),

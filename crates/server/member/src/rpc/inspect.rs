@@ -81,7 +81,8 @@ impl Member {
             limit => limit.min(MAX_CHILDREN),
         };
         let limits = self.limit_usage(is_root, &request).await?;
-        let (prefix, from) = (request.prefix.clone(), request.from);
+        let prefix = request.prefix.clone();
+        let from = request.from;
         let list = move || {
             store
                 .browser()

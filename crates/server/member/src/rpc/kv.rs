@@ -56,7 +56,8 @@ impl Kv for Member {
                 format!("range_response_count:{count} size:{size}")
             });
             let request = || slowlog::RequestText::of_range(&request);
-            let (metrics, prefix) = (&self.metrics, "read-only range ");
+            let metrics = &self.metrics;
+            let prefix = "read-only range ";
             slowlog::read_took_too_long(metrics, took, expected, prefix, request, summary);
         }
         result
@@ -130,7 +131,8 @@ impl Kv for Member {
         &self,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, api::Error> {
-        let (revision, physical) = (request.revision, request.physical);
+        let revision = request.revision;
+        let physical = request.physical;
         let op = Op::Compaction(request);
         if self.log.baseline().is_old() {
             Box::pin(gate::check_before_proposing(self, &Caller::Root, &op)).await?;
@@ -211,7 +213,8 @@ impl Member {
             }
         } else {
             range.reserve(&self.store).await;
-            let (store, range) = (Arc::clone(&self.store), range.clone());
+            let store = Arc::clone(&self.store);
+            let range = range.clone();
             self.pools
                 .large_ranges
                 .run(move || range.read(&store))
@@ -317,7 +320,8 @@ impl Member {
             return Box::pin(self.read_cold(request.clone(), prefetch, apply::read_only_txn))
                 .await?;
         }
-        let (store, request) = (Arc::clone(&self.store), request.clone());
+        let store = Arc::clone(&self.store);
+        let request = request.clone();
         let read = move || apply::read_only_txn(&store, &request);
         self.pools.large_ranges.run(read).await?
     }
@@ -385,7 +389,8 @@ impl Member {
             format!("responses:<{}> size:{size}", counts.join(" "))
         });
         let text = || slowlog::RequestText::of_txn(request);
-        let (metrics, prefix) = (&self.metrics, "read-only txn ");
+        let metrics = &self.metrics;
+        let prefix = "read-only txn ";
         slowlog::read_took_too_long(metrics, took, expected, prefix, text, summary);
     }
 

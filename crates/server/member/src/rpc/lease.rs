@@ -145,7 +145,8 @@ impl Member {
             return Ok(());
         }
         let info = self.identify(caller).await?;
-        let (lessor, permissions) = (self.lessor(), self.auth.permissions());
+        let lessor = self.lessor();
+        let permissions = self.auth.permissions();
         let keys = |lease| lessor.keys(lease).into_iter().flatten();
         (ids.iter()).try_for_each(|id| permissions.check_lease_read((&info).into(), *id, &keys))
     }
@@ -325,6 +326,7 @@ impl Member {
 /// Returns the response for a lease that does not exist.
 fn no_lease(id: i64) -> LeaseLookup {
     let mut missing = LeaseLookup::default();
-    (missing.lease.id, missing.lease.ttl) = (id, -1);
+    missing.lease.id = id;
+    missing.lease.ttl = -1;
     missing
 }

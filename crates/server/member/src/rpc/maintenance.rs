@@ -80,10 +80,8 @@ impl Maintenance for Member {
 
     async fn defragment(&self, deadline: Option<Instant>) -> Result<(), api::Error> {
         tracing::info!("starting defragment");
-        let (serving, stop_serving) = (
-            Arc::clone(&self.serving),
-            self.limits.stop_serving_on_defrag,
-        );
+        let serving = Arc::clone(&self.serving);
+        let stop_serving = self.limits.stop_serving_on_defrag;
         let space = Arc::clone(&self.space);
         // A member that reports NOT_SERVING should serve again as soon as possible.
         let paced_until = if stop_serving {
@@ -91,7 +89,8 @@ impl Maintenance for Member {
         } else {
             deadline
         };
-        let (store, is_full) = (Arc::clone(&self.store), self.alarms.no_space());
+        let store = Arc::clone(&self.store);
+        let is_full = self.alarms.no_space();
         // Most of the client's time is left to the copy.
         let compaction_wait = deadline.map_or(MAX_COMPACTION_WAIT, |deadline| {
             MAX_COMPACTION_WAIT.min(deadline.saturating_duration_since(self.runtime.now()) / 4)
@@ -162,7 +161,8 @@ impl Maintenance for Member {
         self.check_local_data(&member_api::Caller::Anonymous)?;
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
         retry_after_repair(self, || std::future::ready(Ok(()))).await?;
-        let (store, backend) = (Arc::clone(&self.store), Arc::clone(&self.backend));
+        let store = Arc::clone(&self.store);
+        let backend = Arc::clone(&self.backend);
         let snapshot = self.runtime.blocking("snapshot", move || {
             let image = store.verifier().image()?;
             let pacer = Mutex::new(backend.pacer(deadline));

@@ -149,7 +149,8 @@ fn validate(
 type Check<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), mvcc::Error>;
 
 fn walk(view: &View, bucket: Bucket, check: Check<'_>) -> Result<(), mvcc::Error> {
-    let (mut result, mut mapped) = (Ok(()), 0);
+    let mut result = Ok(());
+    let mut mapped = 0;
     view.for_each(bucket, b"", None, &mut |key, value| {
         mapped += value.len();
         if mapped >= MAX_MAPPED_BYTES {

@@ -65,7 +65,8 @@ impl Snapshots {
         }
         if self.unchecked_bytes >= BYTES_PER_DISK_CHECK {
             self.unchecked_bytes = 0;
-            let (space, is_short) = (Arc::clone(&member.space), Arc::clone(&self.is_disk_short));
+            let space = Arc::clone(&member.space);
+            let is_short = Arc::clone(&self.is_disk_short);
             let check = move || is_short.store(space.wants_snapshot(applied), Ordering::Relaxed);
             // If no thread starts, the next check makes up for this one.
             let _ = member.runtime.spawn_blocking("disk-space", Box::new(check));

@@ -19,7 +19,8 @@ use crate::corruption::records::image_with_corrupt_records;
 /// the last resort, and data that is quarantined for divergence never.
 pub(crate) fn start(member: &Arc<Member>, message: Message) {
     member.spawn(|member| async move {
-        let (sender, to) = (Arc::clone(&member), message.to);
+        let sender = Arc::clone(&member);
+        let to = message.to;
         let is_last_resort = member.corruption.has_corrupt_data()
             && !member.corruption.has_diverged()
             && member

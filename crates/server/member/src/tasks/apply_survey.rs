@@ -17,7 +17,8 @@ use crate::peers::Peer;
 pub(super) async fn run(member: Arc<Member>) {
     loop {
         member.signals.apply_stalled.notified().await;
-        let (applied, peers) = (member.node().status().applied, member.others());
+        let applied = member.node().status().applied;
+        let peers = member.others();
         let timeout = member.intervals.peer_request;
         let queries = peers
             .iter()
@@ -41,7 +42,8 @@ pub(super) async fn run(member: Arc<Member>) {
 ///
 /// Any member, etcd's too, waits up to a second for that before it looks up a lease. No lease has ID 0.
 pub(crate) async fn is_up_to_date(member: &Member, peer: &Peer, timeout: Duration) -> Option<bool> {
-    let (request, mut queries) = (LeaseTimeToLiveRequest::default(), FuturesUnordered::new());
+    let request = LeaseTimeToLiveRequest::default();
+    let mut queries = FuturesUnordered::new();
     for url in &peer.urls {
         queries.push(member.network.lease_time_to_live(url, request, timeout));
     }

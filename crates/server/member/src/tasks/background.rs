@@ -187,7 +187,8 @@ async fn run_internal_proposals(member: Arc<Member>) {
 /// Publishes this member's name and client URLs, retrying until it succeeds. Returns false if the
 /// member stops first.
 async fn publish(member: &Arc<Member>, config: &Config) -> bool {
-    let (name, client_urls) = (&config.name, config.advertise_client_urls.iter());
+    let name = &config.name;
+    let client_urls = config.advertise_client_urls.iter();
     let client_urls: Vec<String> = client_urls.map(ToString::to_string).collect();
     let member_hex = format!("{:x}", member.id);
     let attributes = format!("{{Name:{name} ClientURLs:[{}]}}", client_urls.join(" "));
@@ -257,7 +258,8 @@ async fn update_peer_urls(member: &Arc<Member>, config: &Config) -> bool {
 
 /// Periodically removes old WAL segments and snapshots.
 async fn purge(member: Arc<Member>, keep: Retention) {
-    let (dirs, interval) = (&member.files.dirs, member.intervals.purge);
+    let dirs = &member.files.dirs;
+    let interval = member.intervals.purge;
     for (dir, suffix, max) in [
         (&dirs.snap, "snap.db", keep.snapshots),
         (&dirs.snap, "snap", keep.snapshots),
@@ -270,8 +272,10 @@ async fn purge(member: Arc<Member>, keep: Retention) {
         }
     }
     while !member.is_stopping() {
-        let (fs, dirs) = (Arc::clone(&member.files.fs), dirs.clone());
-        let (applied, min_free) = (member.applied(), member.space.wal_min_free_bytes);
+        let fs = Arc::clone(&member.files.fs);
+        let dirs = dirs.clone();
+        let applied = member.applied();
+        let min_free = member.space.wal_min_free_bytes;
         let purge = move || {
             // Both run even if one fails: the WAL would fill the disk.
             let snapshots = wal::purge::snapshots(fs.as_ref(), &dirs.snap, keep.snapshots, applied);

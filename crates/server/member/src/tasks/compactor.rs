@@ -84,7 +84,8 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
     let pause = sample_interval(period);
     while !member.is_stopping() {
         member.runtime.sleep(pause).await;
-        let (revision, now) = (member.store.current_revision(), member.now());
+        let revision = member.store.current_revision();
+        let now = member.now();
         window.sample(now, revision);
         let Some(revision) = window.due_revision(now).filter(|_| member.is_leader()) else {
             continue;

@@ -176,7 +176,8 @@ fn deactivate(remote: &Remote, retry: Duration, error: &str) {
 async fn dial_any(picker: &Picker) -> Option<(Arc<Remote>, TcpStream)> {
     let (connected, mut connections) = mpsc::channel(1);
     for remote in picker.remotes() {
-        let (remote, connected) = (Arc::clone(remote), connected.clone());
+        let remote = Arc::clone(remote);
+        let connected = connected.clone();
         tokio::spawn(async move {
             if let Ok(member) = activate(&remote).await {
                 // Only the first connection is used.

@@ -25,7 +25,8 @@ pub(super) fn decode_response(bytes: &Bytes) -> Result<pb::TxnResponse, Status> 
 }
 
 fn decode_txn(mut bytes: Bytes, levels: usize) -> Option<pb::TxnResponse> {
-    let (mut txn, levels) = (pb::TxnResponse::default(), levels.checked_sub(1)?);
+    let mut txn = pb::TxnResponse::default();
+    let levels = levels.checked_sub(1)?;
     while let Some(op) = merge_until(&mut txn, &mut bytes, RESPONSES_FIELD).ok()? {
         txn.responses.push(decode_op(op, levels)?);
     }

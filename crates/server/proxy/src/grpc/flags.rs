@@ -125,7 +125,8 @@ fn config(flags: &Flags) -> Result<Config, String> {
     if !registry.prefix.is_empty() && registry.address.is_empty() {
         return Err("invalid advertise-client-url \"\"".to_owned());
     }
-    let (auto_tls, years) = (flags.get(&AUTO_TLS), flags.get(&YEARS));
+    let auto_tls = flags.get(&AUTO_TLS);
+    let years = flags.get(&YEARS);
     if auto_tls && years == 0 {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_owned());
     }

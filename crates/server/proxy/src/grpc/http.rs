@@ -74,7 +74,8 @@ impl Handler for PortHandler {
         {
             return Arc::clone(calls).call(request, self.remote, Arc::clone(&self.lists));
         }
-        let (pages, with_profiles) = (Arc::clone(&self.pages), self.calls.is_some());
+        let pages = Arc::clone(&self.pages);
+        let with_profiles = self.calls.is_some();
         let request = request.map(drop);
         Box::pin(async move { pages.respond(&request, with_profiles).await })
     }
@@ -162,7 +163,8 @@ async fn probe_read(upstream: &Upstream) -> Option<String> {
         key: Bytes::from_static(b"a"),
         ..Default::default()
     };
-    let (headers, request) = (HeaderMap::new(), request.encode_to_vec().into());
+    let headers = HeaderMap::new();
+    let request = request.encode_to_vec().into();
     let read = upstream.unary(Method::Range, &headers, Some(READ_PROBE_TIMEOUT), request);
     let read = tokio::time::timeout(READ_PROBE_TIMEOUT, read).await;
     let error = match read.unwrap_or_else(|_| Err(api::Error::DeadlineExceeded.into())) {

@@ -228,7 +228,8 @@ impl Kv {
     }
 
     async fn forward(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
-        let (method, headers) = (info.method, &info.headers);
+        let method = info.method;
+        let headers = &info.headers;
         self.upstream
             .unary(method, headers, info.timeout, request)
             .await

@@ -31,7 +31,8 @@ pub(super) async fn serve(
     let mut stream = MemberStream::new(upstream, Method::LeaseKeepAlive, headers)?;
     // Members respond in the order of the requests.
     let mut pending = VecDeque::new();
-    let (mut waiting_since, mut timeout) = (Instant::now(), FIRST_RESPONSE_TIMEOUT);
+    let mut waiting_since = Instant::now();
+    let mut timeout = FIRST_RESPONSE_TIMEOUT;
     let mut open = true;
     while open || !pending.is_empty() {
         let may_move = !pending.is_empty() && upstream.member_count() > 1;

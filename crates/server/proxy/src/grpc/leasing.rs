@@ -143,7 +143,8 @@ impl Leasing {
     async fn acquire(&self, info: &CallInfo, key: &Bytes) -> Result<pb::RangeResponse, Status> {
         let started = Instant::now();
         let lease = self.state.lock().lease;
-        let (real, owner) = (self.namespace.key(key), self.owners.key(key));
+        let real = self.namespace.key(key);
+        let owner = self.owners.key(key);
         let get = |key: &Bytes| {
             op(Request::RequestRange(pb::RangeRequest {
                 key: key.clone(),
@@ -321,7 +322,8 @@ impl Leasing {
 
     /// Revokes the lease of a finished session, so that writers need not wait until it expires.
     async fn release(&self, id: i64) {
-        let (no_headers, revoke) = (HeaderMap::new(), pb::LeaseRevokeRequest { id });
+        let no_headers = HeaderMap::new();
+        let revoke = pb::LeaseRevokeRequest { id };
         let call = || {
             calls::call::<pb::LeaseRevokeResponse>(
                 &self.upstream,
@@ -339,7 +341,8 @@ impl Leasing {
     /// Holds a lease and releases keys on request. The session ends with its watch stream, because
     /// the cluster may have been restored from a snapshot by the time another stream is open.
     async fn session(self: &Arc<Self>) -> Result<Infallible, Status> {
-        let (no_headers, started) = (HeaderMap::new(), Instant::now());
+        let no_headers = HeaderMap::new();
+        let started = Instant::now();
         let grant = pb::LeaseGrantRequest {
             ttl: LEASE_TTL_SECONDS,
             id: 0,
@@ -349,7 +352,8 @@ impl Leasing {
         let ttl = calls::granted_ttl(&lease);
         {
             let mut state = self.state.lock();
-            (state.lease, state.valid_until) = (lease.id, Some(started + ttl));
+            state.lease = lease.id;
+            state.valid_until = Some(started + ttl);
         }
         let (key, range_end) = self.owners.full_range();
         let create = pb::WatchCreateRequest {
@@ -435,7 +439,8 @@ impl State {
     }
 
     fn forget_all(&mut self) {
-        (self.owned, self.owned_bytes) = (HashMap::new(), 0);
+        self.owned = HashMap::new();
+        self.owned_bytes = 0;
     }
 
     /// Stops serving a key whose ownership ends at this revision.
@@ -513,7 +518,8 @@ fn select(cached: &pb::RangeResponse, range: &pb::RangeRequest) -> pb::RangeResp
     if range.keys_only {
         for kv in &mut response.kvs {
             let pair = kv.to_kv();
-            let (created, modified) = (pair.create_revision, pair.mod_revision);
+            let created = pair.create_revision;
+            let modified = pair.mod_revision;
             *kv = RawKv::encode(&pair.key, created, modified, pair.version, b"", pair.lease);
         }
     }

@@ -102,7 +102,8 @@ impl Relay for Service {
 
 impl Service {
     async fn forward(&self, info: &CallInfo, request: Bytes) -> Result<Bytes, Status> {
-        let (method, headers) = (info.method, &info.headers);
+        let method = info.method;
+        let headers = &info.headers;
         self.upstream
             .unary(method, headers, info.timeout, request)
             .await
@@ -135,7 +136,8 @@ impl Service {
         stream.send_last(&request);
         // Observe begins with the current leader, so it can start over at another member.
         let is_observe = info.method == Method::Observe;
-        let (mut restarts, mut observed) = (0, None);
+        let mut restarts = 0;
+        let mut observed = None;
         loop {
             let has_begun = is_observe && (restarts > 0 || observed.is_some());
             let mut response = match unless_ended_early(stream.next().await, has_begun) {

@@ -141,7 +141,8 @@ fn service(config: &Config, upstream: &Arc<Upstream>, metrics: &Arc<Metrics>) ->
     let cache = Arc::new(Cache::new(Arc::clone(metrics)));
     let runtime = tokio::runtime::Handle::current();
     let leasing = (!config.leasing_prefix.is_empty()).then(|| {
-        let (namespace, prefix) = (&config.namespace, &config.leasing_prefix);
+        let namespace = &config.namespace;
+        let prefix = &config.leasing_prefix;
         let leasing = Arc::new(Leasing::new(Arc::clone(upstream), namespace, prefix));
         tokio::spawn(Arc::clone(&leasing).run_sessions());
         leasing

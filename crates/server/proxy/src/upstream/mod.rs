@@ -212,7 +212,8 @@ fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
                 | header::CONNECTION
         ) && !name.as_str().starts_with("grpc-")
     });
-    let (mut metadata, mut size) = (HeaderMap::new(), 0);
+    let mut metadata = HeaderMap::new();
+    let mut size = 0;
     for (name, value) in forwarded {
         size += name.as_str().len() + value.len() + FIELD_OVERHEAD_BYTES;
         if size > MAX_METADATA_BYTES {

@@ -100,7 +100,8 @@ impl MemberStream {
         }
         self.state = State::Opening(Box::pin(self.target.clone().open(RESTART_DELAY)));
         self.outbox.clear();
-        (self.half_close, self.has_responded) = (false, false);
+        self.half_close = false;
+        self.has_responded = false;
     }
 
     /// Returns whether a call that failed with this status may succeed after [`Self::restart`].

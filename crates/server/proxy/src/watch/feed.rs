@@ -88,7 +88,8 @@ impl Feed {
         let mut headers = headers.clone();
         // A partitioned member must end the feed, or it would starve watchers that were created at healthy members.
         headers.insert("hasleader", HeaderValue::from_static("true"));
-        let (feed, owner) = (Arc::clone(self), Arc::clone(hub));
+        let feed = Arc::clone(self);
+        let owner = Arc::clone(hub);
         hub.runtime.spawn(async move {
             let run = feed.run(&owner, &headers);
             if let Some(Err(status)) = feed.stopped.run_until_cancelled(run).await {
@@ -182,13 +183,15 @@ impl Feed {
         }
         if response.created {
             let mut state = self.state.lock();
-            (state.complete_from, state.revision) = (Some(header.revision + 1), header.revision);
+            state.complete_from = Some(header.revision + 1);
+            state.revision = header.revision;
         } else if !response.events.is_empty() {
             let batch = hub.batch(header, response.events);
             let revision = batch.last_revision;
             let subscribers = self.modify(|state| {
                 state.broadcast(&Update::Events(batch));
-                (state.complete_from, state.revision) = (Some(revision + 1), revision);
+                state.complete_from = Some(revision + 1);
+                state.revision = revision;
                 state.subscribers.len() as u64
             });
             let coalesced = &self.metrics.proxy.events_coalescing;

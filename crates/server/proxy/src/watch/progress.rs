@@ -79,7 +79,8 @@ impl Round {
 
     /// Gives up the barrier and returns the held responses. The next report sets a new one.
     pub fn release(&mut self) -> Vec<Output> {
-        (self.barrier, self.held_bytes) = (None, 0);
+        self.barrier = None;
+        self.held_bytes = 0;
         std::mem::take(&mut self.held)
     }
 

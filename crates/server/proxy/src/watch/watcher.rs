@@ -92,14 +92,16 @@ impl Watcher {
         }
         self.source = Source::Private;
         self.confirmed = revision.min(self.next - 1);
-        (self.created_at, self.caught_up_at) = (Some(revision), revision);
+        self.created_at = Some(revision);
+        self.caught_up_at = revision;
     }
 
     /// Records that the source has delivered all events up to this revision.
     pub fn advance(&mut self, revision: i64) {
         self.confirmed = self.confirmed.max(revision);
         self.next = self.next.max(revision + 1);
-        (self.created_at, self.refreshed) = (None, None);
+        self.created_at = None;
+        self.refreshed = None;
     }
 
     /// Records a progress report for all watchers of the private stream.

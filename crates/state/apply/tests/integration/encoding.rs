@@ -53,7 +53,8 @@ fn all(id: u64) -> Vec<(Op, pb::InternalRaftRequest)> {
     }
     macro_rules! auth {
         ($op:ident, $field:ident, $value:expr) => {{
-            let (value, mut raw) = ($value, message(id));
+            let value = $value;
+            let mut raw = message(id);
             raw.$field = Some(value.clone());
             (Op::Auth(AuthOp::$op(value)), raw)
         }};
@@ -128,7 +129,8 @@ fn encoding_matches_generated_message_and_round_trips() {
                 let request = request_of(id, user, revision, op.clone());
                 let mut raw = raw.clone();
                 let header = raw.header.as_mut().unwrap();
-                (header.username, header.auth_revision) = (user.into(), revision);
+                header.username = user.into();
+                header.auth_revision = revision;
                 let data = encode(&request);
                 assert_eq!(data, raw.encode_to_vec(), "{op:?}");
                 assert_eq!(api::raft_request_id(&data), Some(id));

@@ -322,7 +322,8 @@ fn replayed_entries_do_not_change_the_database() {
     host.put("a", "1");
     host.alarm(ACTIVATE, 1, CORRUPT);
     host.alarm(DEACTIVATE, 1, CORRUPT);
-    let (before, last) = (host.state(), host.index);
+    let before = host.state();
+    let last = host.index;
     for index in 1..=last {
         let at = Position { index, term: 2 };
         for op in [

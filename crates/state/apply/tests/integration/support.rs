@@ -60,10 +60,8 @@ impl Host {
             server_version: Version::new(3, 7, 3),
         };
         let membership = Membership::load(settings, backend.as_ref()).unwrap();
-        let (lessor, membership) = (
-            Arc::new(Mutex::new(lessor)),
-            Arc::new(RwLock::new(membership)),
-        );
+        let lessor = Arc::new(Mutex::new(lessor));
+        let membership = Arc::new(RwLock::new(membership));
         let alarms = Arc::new(AlarmView::default());
         let tokens = TokenConfig::parse("simple", Duration::from_mins(5)).unwrap();
         let tokens = TokenProvider::new(tokens, |_| unreachable!("no key files")).unwrap();

@@ -173,7 +173,8 @@ impl PasswordPool {
         password: &str,
         done: impl FnOnce(bool) + Send + 'static,
     ) -> Result<Interest, api::Error> {
-        let (interest, password) = (Interest::default(), hash::significant_part(password));
+        let interest = Interest::default();
+        let password = hash::significant_part(password);
         let id = self.inner.fingerprint(&check, password);
         let mut state = self.inner.state.lock();
         if state.verified.contains(check.revision, &id) {

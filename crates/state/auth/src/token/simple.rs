@@ -203,7 +203,8 @@ fn make_room(shard: &mut Shard) {
         .map(|token| token.deadline.load(Ordering::Relaxed))
         .collect();
     let (_, last, _) = deadlines.select_nth_unstable(surplus - 1);
-    let (last, mut left) = (*last, surplus);
+    let last = *last;
+    let mut left = surplus;
     shard.retain(|_, token| {
         let evict = left > 0 && token.deadline.load(Ordering::Relaxed) <= last;
         left -= usize::from(evict);

@@ -32,10 +32,8 @@ fn lists() -> Vec<Vec<u32>> {
                 list.sort_unstable();
                 for _ in 0..random.random_range(1..8) {
                     if length > 0 {
-                        let (a, b) = (
-                            random.random_range(0..length),
-                            random.random_range(0..length),
-                        );
+                        let a = random.random_range(0..length);
+                        let b = random.random_range(0..length);
                         list.swap(a as usize, b as usize);
                     }
                 }
@@ -75,7 +73,8 @@ fn killer(length: usize) -> Vec<u32> {
     const DESCENDING: u32 = 12;
     let values = (0..DESCENDING).rev().chain(std::iter::repeat(gas));
     let values = RefCell::new(values.take(length).collect::<Vec<_>>());
-    let (solid, candidate) = (Cell::new(DESCENDING), Cell::new(0_usize));
+    let solid = Cell::new(DESCENDING);
+    let candidate = Cell::new(0_usize);
     let comparisons = Cell::new(0);
     let freeze = |at: usize| {
         values.borrow_mut()[at] = solid.get();

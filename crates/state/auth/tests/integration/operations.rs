@@ -15,7 +15,8 @@ type Case = (AuthOp, Result<u64, Error>);
 fn run_cases(member: &mut Member, cases: Vec<Case>) {
     for (op, expected) in cases {
         let text = format!("{op:?}");
-        let (before, records) = (member.revision(), member.database.clone());
+        let before = member.revision();
+        let records = member.database.clone();
         let result = member.apply(op);
         match expected {
             Ok(bump) => {
@@ -378,7 +379,9 @@ fn plain_passwords_of_old_entries_are_hashed_the_same_everywhere() {
 fn operations_check_the_callers_role() {
     let mut member = Member::enabled();
     let old = caller("root", 1);
-    let (ann, ghost, anonymous) = (caller("ann", 1), caller("ghost", 99), Caller::default());
+    let ann = caller("ann", 1);
+    let ghost = caller("ghost", 99);
+    let anonymous = Caller::default();
     let for_root = || {
         vec![
             enable(),

@@ -384,12 +384,14 @@ proptest! {
         for op in [status(), user_list(), role_list(), role_get("r"), user_get("u")] {
             prop_assert_eq!(again.apply(op.clone()), member.apply(op));
         }
-        let (a, b) = (member.view().permissions_owned(), again.view().permissions_owned());
+        let a = member.view().permissions_owned();
+        let b = again.view().permissions_owned();
         for user in ["root", "ann", "u", "v"] {
             let identity = caller(user, member.revision());
             for key in ["a", "b", "c"] {
                 for end in ["", "\0", "b", "c"] {
-                    let (key, end) = (key.as_bytes(), end.as_bytes());
+                    let key = key.as_bytes();
+                    let end = end.as_bytes();
                     prop_assert_eq!(
                         a.is_range_permitted(identity, key, end),
                         b.is_range_permitted(identity, key, end)
@@ -444,7 +446,8 @@ fn readable_ranges_cover_single_keys_ranges_and_open_ends() {
     member.ok(grant("r", Type::Readwrite, "c", "e"));
     member.ok(grant("r", Type::Write, "g", "k"));
     member.ok(grant("r", Type::Read, "x", "\0"));
-    let (permissions, revision) = (member.view().permissions(), member.revision());
+    let permissions = member.view().permissions();
+    let revision = member.revision();
     let ranges = |user, revision| permissions.readable_ranges(caller(user, revision));
     let expected = [("a", Some("a\0")), ("c", Some("e")), ("x", None)];
     let expected = expected.map(|(start, end)| (start.into(), end.map(Into::into)));

@@ -120,7 +120,8 @@ fn completion_order(queue: usize, logins: &[(&str, &str, &str)]) -> Vec<usize> {
     let (sender, receiver) = mpsc::channel();
     let mut interests = Vec::new();
     for (position, (address, user, password)) in logins.iter().enumerate() {
-        let (sender, check) = (sender.clone(), check_of(user, "pw", 1));
+        let sender = sender.clone();
+        let check = check_of(user, "pw", 1);
         let done = move |_| sender.send(position).unwrap();
         interests.push(pool.check(address.parse().ok(), check, password, done));
     }

@@ -43,7 +43,8 @@ impl Values {
     }
 
     fn delete(&mut self, request: &pb::DeleteRangeRequest) {
-        let (start, end) = (&request.key, &request.range_end);
+        let start = &request.key;
+        let end = &request.range_end;
         self.0.retain(|key, _| match end.as_ref() {
             b"" => key != start,
             b"\0" => key < start,
@@ -161,7 +162,8 @@ impl Generator {
     }
 
     fn auth(&mut self) -> AuthOp {
-        let (user, role) = (self.one(&USERS), self.one(&ROLES));
+        let user = self.one(&USERS);
+        let role = self.one(&ROLES);
         match self.0.random_range(0..100) {
             0..12 => AuthOp::UserAdd(pb::AuthUserAddRequest {
                 name: user.into(),

@@ -687,7 +687,8 @@ fn exchange_tokens(server: &testkit::Server, ours: &Jwt, method: &str) {
         .unwrap();
     runtime.block_on(async {
         let mut auth = testkit::grpc::Clients::new(&server.url()).auth;
-        let (name, password) = (String::from("root"), String::from("pw"));
+        let name = String::from("root");
+        let password = String::from("pw");
         auth.user_add(pb::AuthUserAddRequest {
             name: name.clone(),
             password: password.clone(),

@@ -53,7 +53,8 @@ fn drain(lessor: &mut Lessor, now: Duration) -> Vec<i64> {
 
 #[test]
 fn grant_validates_id_and_ttl_and_raises_short_ttl() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     assert_eq!(lessor.grant(&mut bucket, 0, 10, s(0)), Err(Error::NotFound));
     assert_eq!(
         lessor.grant(&mut bucket, 1, lease::MAX_TTL + 1, s(0)),
@@ -82,7 +83,8 @@ fn grant_validates_id_and_ttl_and_raises_short_ttl() {
 
 #[test]
 fn revoke_gives_the_keys_in_bytewise_order_and_removes_record_and_attachments() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.grant(&mut bucket, 7, 10, s(0)).unwrap();
     for text in ["b", "a/2", "a", "\u{7f}", "a/10"] {
         lessor.attach(7, key(text)).unwrap();
@@ -97,7 +99,8 @@ fn revoke_gives_the_keys_in_bytewise_order_and_removes_record_and_attachments() 
 
 #[test]
 fn revoke_orders_long_keys_and_leaves_other_leases_alone() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     // Keys that differ only in trailing zeros, or only far beyond their common prefix.
     let mut keys: Vec<_> = (0..40)
         .map(|zeros| format!("prefix/{}", "\0".repeat(zeros)))
@@ -126,7 +129,8 @@ fn revoke_orders_long_keys_and_leaves_other_leases_alone() {
 
 #[test]
 fn a_put_moves_a_key_between_leases_and_lease_zero_detaches_it() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     lessor.grant(&mut bucket, 2, 10, s(0)).unwrap();
     lessor.reattach(key("k"), 0);
@@ -146,7 +150,8 @@ fn a_put_moves_a_key_between_leases_and_lease_zero_detaches_it() {
 
 #[test]
 fn timers_run_only_on_the_primary() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     assert!(!lessor.is_primary());
     assert_eq!(lessor.renew(1, s(1)), Err(Error::NotPrimary));
@@ -172,7 +177,8 @@ fn timers_run_only_on_the_primary() {
 
 #[test]
 fn remaining_ttl_is_rounded_down_and_never_negative() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     let ttl = |lessor: &Lessor, ms| {
@@ -190,7 +196,8 @@ fn remaining_ttl_is_rounded_down_and_never_negative() {
 
 #[test]
 fn renewal_restores_the_full_ttl() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     for now in [5, 14, 23] {
@@ -208,7 +215,8 @@ fn renewal_restores_the_full_ttl() {
 /// The former leader may acknowledge a later renewal, but only of a lease that it knows.
 #[test]
 fn renewal_keeps_the_extension_of_an_inherited_lease() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     lessor.promote(1, s(0), s(2));
     lessor.grant(&mut bucket, 2, 10, s(0)).unwrap();
@@ -222,7 +230,8 @@ fn renewal_keeps_the_extension_of_an_inherited_lease() {
 
 #[test]
 fn an_expired_lease_cannot_be_renewed() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     for id in [1, 2] {
         lessor.grant(&mut bucket, id, 10, s(0)).unwrap();
@@ -238,7 +247,8 @@ fn an_expired_lease_cannot_be_renewed() {
 /// leases.
 #[test]
 fn stale_renewal_does_not_revive_expired_lease() {
-    let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
+    let mut lessor = Lessor::new(1);
+    let mut records = Bucket::default();
     lessor.promote(1, s(0), s(0));
     lessor.grant(&mut records, 1, 10, s(0)).unwrap();
     lessor.grant(&mut records, 2, 20, s(0)).unwrap();
@@ -249,7 +259,8 @@ fn stale_renewal_does_not_revive_expired_lease() {
 
 #[test]
 fn stale_renewal_does_not_shorten_lease() {
-    let (mut lessor, mut records) = (Lessor::new(1), Bucket::default());
+    let mut lessor = Lessor::new(1);
+    let mut records = Bucket::default();
     lessor.promote(1, s(0), s(0));
     lessor.grant(&mut records, 1, 10, s(0)).unwrap();
     lessor.renew(1, s(8)).unwrap();
@@ -260,7 +271,8 @@ fn stale_renewal_does_not_shorten_lease() {
 
 #[test]
 fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 10, s(0)).unwrap();
     assert_eq!(drain(&mut lessor, s(10)), [1]);
@@ -277,7 +289,8 @@ fn unrevoked_expired_leases_are_reported_again_after_the_retry_interval() {
 
 #[test]
 fn scan_respects_limit_and_next_scan_continues() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     for id in 1..=1200 {
         lessor.grant(&mut bucket, id, 10, s(0)).unwrap();
@@ -291,7 +304,8 @@ fn scan_respects_limit_and_next_scan_continues() {
 
 #[test]
 fn election_with_many_leases_spreads_expiries() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     for id in 1..=20_000 {
         lessor.grant(&mut bucket, id, 60, s(0)).unwrap();
     }
@@ -312,7 +326,8 @@ fn election_with_many_leases_spreads_expiries() {
 /// Below the threshold, expiries are not spread: 999 leases may expire together.
 #[test]
 fn an_election_with_few_leases_moves_nothing() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     for id in 1..=999 {
         lessor.grant(&mut bucket, id, 60, s(0)).unwrap();
     }
@@ -325,7 +340,8 @@ fn an_election_with_few_leases_moves_nothing() {
 /// must behave as if it had one.
 #[test]
 fn leases_without_a_timer_can_be_renewed_queried_and_listed() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     for id in 1..=3 {
         lessor.grant(&mut bucket, id, 10 * id, s(0)).unwrap();
     }
@@ -340,7 +356,8 @@ fn leases_without_a_timer_can_be_renewed_queried_and_listed() {
 
 #[test]
 fn leases_are_sorted_by_remaining_time_on_the_primary_and_by_id_elsewhere() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     for (id, ttl) in [(5, 10), (1, 30), (3, 20)] {
         lessor.grant(&mut bucket, id, ttl, s(0)).unwrap();
     }
@@ -351,7 +368,8 @@ fn leases_are_sorted_by_remaining_time_on_the_primary_and_by_id_elsewhere() {
 
 #[test]
 fn recovery_loads_records_and_raises_short_ttl_in_memory_only() {
-    let (mut old, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut old = Lessor::new(2);
+    let mut bucket = Bucket::default();
     old.grant(&mut bucket, 1, 3, s(0)).unwrap();
     old.grant(&mut bucket, -2, 100, s(0)).unwrap();
     old.checkpoint(&mut bucket, -2, 40, true, s(0));
@@ -378,7 +396,8 @@ fn recovery_loads_records_and_raises_short_ttl_in_memory_only() {
 
 #[test]
 fn recovery_of_broken_records_is_an_error_and_changes_nothing() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.grant(&mut bucket, 1, 3, s(0)).unwrap();
     let broken = [(Bytes::from_static(b"12345678"), Bytes::from_static(&[0xff]))];
     let error = lessor.recover_records(broken).unwrap_err();
@@ -394,7 +413,8 @@ fn with_checkpoints() -> Lessor {
 
 #[test]
 fn checkpoints_come_every_interval_for_leases_that_outlive_it() {
-    let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
+    let mut lessor = with_checkpoints();
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.grant(&mut bucket, 2, 300, s(0)).unwrap();
@@ -410,7 +430,8 @@ fn checkpoints_come_every_interval_for_leases_that_outlive_it() {
 
 #[test]
 fn checkpoint_is_skipped_right_after_renewal() {
-    let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
+    let mut lessor = with_checkpoints();
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.renew(1, s(300)).unwrap();
@@ -420,7 +441,8 @@ fn checkpoint_is_skipped_right_after_renewal() {
 
 #[test]
 fn renewal_after_checkpoint_requires_clearing_it() {
-    let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
+    let mut lessor = with_checkpoints();
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.checkpoint(&mut bucket, 1, 700, true, s(300));
@@ -447,7 +469,8 @@ fn renewal_after_checkpoint_requires_clearing_it() {
 
 #[test]
 fn new_leader_resumes_from_the_checkpoint() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.grant(&mut bucket, 1, 1000, s(0)).unwrap();
     lessor.checkpoint(&mut bucket, 1, 50, false, s(0));
     lessor.promote(1, s(0), s(1));
@@ -464,7 +487,8 @@ fn new_leader_resumes_from_the_checkpoint() {
 
 #[test]
 fn maximum_ttl_does_not_overflow() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     bucket.put(
         backend::Bucket::Lease,
         &1i64.to_be_bytes(),
@@ -510,7 +534,8 @@ fn a_million_leases_need_a_bounded_number_of_calls() {
 
 #[test]
 fn checkpoint_is_in_flight_until_its_proposer_says_otherwise() {
-    let (mut lessor, mut bucket) = (with_checkpoints(), Bucket::default());
+    let mut lessor = with_checkpoints();
+    let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
     lessor.grant(&mut bucket, 1, 310, s(0)).unwrap();
     let due = lessor.due_checkpoints(s(300), 1000);
@@ -530,7 +555,8 @@ fn checkpoint_is_in_flight_until_its_proposer_says_otherwise() {
 
 #[test]
 fn expiry_holds_for_its_whole_term_and_no_longer() {
-    let (mut lessor, mut bucket) = (Lessor::new(2), Bucket::default());
+    let mut lessor = Lessor::new(2);
+    let mut bucket = Bucket::default();
     lessor.promote(4, s(0), s(1));
     lessor.grant(&mut bucket, 1, 5, s(0)).unwrap();
     assert_eq!(drain(&mut lessor, s(6)), [1]);

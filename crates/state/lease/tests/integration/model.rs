@@ -86,7 +86,9 @@ impl Pair {
 
     fn step(&mut self, op: Op) {
         let now = self.now();
-        let (model, lessor, bucket) = (&mut self.model, &mut self.lessor, &mut self.bucket);
+        let model = &mut self.model;
+        let lessor = &mut self.lessor;
+        let bucket = &mut self.bucket;
         match op {
             Op::Grant(id, ttl) => {
                 let expected = match id {

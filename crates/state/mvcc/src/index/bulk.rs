@@ -52,7 +52,8 @@ impl Tree {
 
 /// Groups items into nodes, none of which is empty.
 fn in_nodes<T>(items: impl IntoIterator<Item = T>, node: impl Fn(Vec<T>) -> Child) -> Vec<Child> {
-    let (mut items, mut nodes) = (items.into_iter().peekable(), Vec::new());
+    let mut items = items.into_iter().peekable();
+    let mut nodes = Vec::new();
     while items.peek().is_some() {
         let mut group = Vec::with_capacity(BULK_NODE_LEN);
         group.extend(items.by_ref().take(BULK_NODE_LEN));

@@ -175,7 +175,9 @@ impl Entry {
     pub fn orphan_tombstone(&mut self, stamp: Stamp) {
         debug_assert!(self.deleted, "a live key takes an ordinary tombstone");
         self.close_generation();
-        (self.create, self.version, self.head) = (0, 1, stamp);
+        self.create = 0;
+        self.version = 1;
+        self.head = stamp;
     }
 
     /// Moves the current generation, which ends in a tombstone, to the closed generations.

@@ -157,7 +157,8 @@ mod tests {
             for key in (from..from + 300).map(u16::to_be_bytes) {
                 prop_assert_eq!(finger.get(&key).map(Entry::key), tree.get(&key).map(Entry::key));
             }
-            let (start, end) = (from.to_be_bytes(), to.to_be_bytes());
+            let start = from.to_be_bytes();
+            let end = to.to_be_bytes();
             let span = Span { start: &start, end: Some(&end) };
             for (at, keys) in [(1, &all), (2, &kept)] {
                 let mut in_span = keys.iter().filter(|key| (start..end).contains(key));

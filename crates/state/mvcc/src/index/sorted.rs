@@ -171,10 +171,8 @@ impl<T: Keyed> Sorted<T> {
     pub fn split_off(&mut self, i: usize) -> Self {
         let right = self.items.split_off(i);
         self.rebuild();
-        (self.items, self.heads) = (
-            move_to_exact_fit(&mut self.items),
-            move_to_exact_fit(&mut self.heads),
-        );
+        self.items = move_to_exact_fit(&mut self.items);
+        self.heads = move_to_exact_fit(&mut self.heads);
         Self::new(right)
     }
 

@@ -137,7 +137,8 @@ proptest! {
 
     #[test]
     fn the_tree_counts_and_lists_like_a_map(changes in keys(), compactions in proptest::collection::vec(0..3000_i64, 0..4), bulk: bool) {
-        let (mut tree, mut model) = (Tree::default(), Model::new());
+        let mut tree = Tree::default();
+        let mut model = Model::new();
         if bulk {
             let sorted = (500..1000_u16).map(|k| k.wrapping_mul(40).to_be_bytes()).collect::<std::collections::BTreeSet<_>>();
             tree = Tree::from_sorted(sorted.iter().map(|key| Entry::new(key, stamp(1))));
@@ -162,7 +163,8 @@ proptest! {
 
 #[test]
 fn keys_in_order_fill_the_leaves() {
-    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let mut tree = Tree::default();
+    let mut model = Model::new();
     for i in 0..10_000_u32 {
         apply(
             &mut tree,
@@ -188,7 +190,8 @@ fn keys_in_order_fill_the_leaves() {
 
 #[test]
 fn an_emptied_tree_can_be_filled_again() {
-    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let mut tree = Tree::default();
+    let mut model = Model::new();
     for i in 0..1000_u32 {
         apply(&mut tree, &mut model, &i.to_be_bytes(), 2, true);
         apply(&mut tree, &mut model, &i.to_be_bytes(), 3, false);
@@ -213,7 +216,8 @@ fn an_emptied_tree_can_be_filled_again() {
 /// The tree has three levels, so the compaction merges inner nodes too.
 #[test]
 fn a_deep_tree_that_loses_most_keys_keeps_the_rest() {
-    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let mut tree = Tree::default();
+    let mut model = Model::new();
     let key = |i: u16| (i * 3).to_be_bytes();
     for i in 0..20_000 {
         apply(&mut tree, &mut model, &key(i), 2, true);
@@ -233,7 +237,8 @@ fn a_deep_tree_that_loses_most_keys_keeps_the_rest() {
 /// At the current revision, a count scans only the leaves at the ends of the range.
 #[test]
 fn count_at_current_revision_scans_at_most_two_leaves() {
-    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let mut tree = Tree::default();
+    let mut model = Model::new();
     for i in 0..50_000_u32 {
         apply(
             &mut tree,
@@ -255,7 +260,8 @@ fn count_at_current_revision_scans_at_most_two_leaves() {
 /// A read skips deleted keys, unless they were still live at its revision.
 #[test]
 fn the_head_of_a_queue_is_in_the_first_leaf_taken() {
-    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let mut tree = Tree::default();
+    let mut model = Model::new();
     for i in 0..10_100_u32 {
         apply(&mut tree, &mut model, &i.to_be_bytes(), 2, true);
     }
@@ -277,7 +283,8 @@ fn the_head_of_a_queue_is_in_the_first_leaf_taken() {
 /// A reader's snapshot is unaffected by later writes.
 #[test]
 fn clones_and_leaf_snapshots_are_immutable() {
-    let (mut tree, mut model) = (Tree::default(), Model::new());
+    let mut tree = Tree::default();
+    let mut model = Model::new();
     for i in 0..500_u32 {
         apply(&mut tree, &mut model, &i.to_be_bytes(), 2, true);
     }
@@ -286,7 +293,8 @@ fn clones_and_leaf_snapshots_are_immutable() {
         end: None,
     };
     let taken = tree.leaves(all, usize::MAX);
-    let (copy, before) = (tree.clone(), model.clone());
+    let copy = tree.clone();
+    let before = model.clone();
     for i in 0..1000_u32 {
         apply(
             &mut tree,

@@ -253,7 +253,8 @@ impl Tree {
         from: &[u8],
         visit: &mut dyn FnMut(&mut Entry),
     ) -> Option<Box<[u8]>> {
-        let (mut node, mut next) = (&mut self.root.node, None);
+        let mut node = &mut self.root.node;
+        let mut next = None;
         loop {
             match node {
                 Node::Inner(children) => {
@@ -347,7 +348,8 @@ fn upsert_leaf(leaf: &mut Leaf, key: &[u8], change: UpsertFn<'_>) -> UpsertEffec
                     split: None,
                 };
             };
-            let (usage, newest) = (entry.usage(), entry.head().main);
+            let usage = entry.usage();
+            let newest = entry.head().main;
             let entries = Arc::make_mut(leaf);
             entries.insert(i, entry);
             let split = (entries.len() > MAX_NODE_LEN).then(|| {

@@ -24,7 +24,9 @@ impl Usage {
     /// Runs `change`, which adds at most one change to `entry`, and returns the difference that it
     /// makes. This does not read the entry's history.
     pub(super) fn of_change(entry: &mut Entry, change: impl FnOnce(&mut Entry)) -> Self {
-        let (head, was_live, live_bytes) = (entry.head(), entry.is_live(), entry.live_bytes());
+        let head = entry.head();
+        let was_live = entry.is_live();
+        let live_bytes = entry.live_bytes();
         change(entry);
         let records = u64::from(entry.head() != head);
         Self {

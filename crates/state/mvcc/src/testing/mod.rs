@@ -23,7 +23,8 @@ impl Store {
 impl Location {
     /// Returns a location that identifies a pair which is not in a store.
     pub fn identifying(pair: &RawKv) -> Self {
-        let (revision, record) = (Revision::new(pair.mod_revision(), 0), pair.encoded());
+        let revision = Revision::new(pair.mod_revision(), 0);
+        let record = pair.encoded();
         Self(Stamp::new(revision, crc32c::crc32c(record)).with_size(record.len()))
     }
 }

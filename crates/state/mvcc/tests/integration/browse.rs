@@ -19,8 +19,10 @@ fn stored(view: &backend::View) -> BTreeMap<Vec<u8>, Usage> {
             .entry(mvcc::parse_record(record).unwrap().key.to_vec())
             .or_default();
         let size = record.len() as u64;
-        (usage.keys, usage.live_bytes) = (is_put, is_put * size);
-        (usage.records, usage.bytes) = (usage.records + 1, usage.bytes + size);
+        usage.keys = is_put;
+        usage.live_bytes = is_put * size;
+        usage.records = usage.records + 1;
+        usage.bytes = usage.bytes + size;
         std::ops::ControlFlow::Continue(())
     })
     .unwrap();
@@ -28,7 +30,8 @@ fn stored(view: &backend::View) -> BTreeMap<Vec<u8>, Usage> {
 }
 
 fn pages(read: impl Fn(&[u8]) -> mvcc::Page) -> (Usage, Vec<Child>) {
-    let (mut from, mut children) = (Bytes::new(), Vec::new());
+    let mut from = Bytes::new();
+    let mut children = Vec::new();
     loop {
         let page = read(&from);
         children.extend(page.children);
@@ -46,7 +49,8 @@ fn check(store: &Store, visible: &KeyRanges) {
         ranges.any(|(start, end)| key >= &start[..] && end.as_deref().is_none_or(|end| key < end))
     };
     for prefix in [&b""[..], b"/", b"/1", b"/1/", b"/2/3/", b"\xff", b"none"] {
-        let (mut total, mut expected) = (Usage::default(), BTreeMap::<_, Usage>::new());
+        let mut total = Usage::default();
+        let mut expected = BTreeMap::<_, Usage>::new();
         let mut found = Vec::new();
         for (key, usage) in keys
             .iter()

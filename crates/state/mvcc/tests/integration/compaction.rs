@@ -34,7 +34,8 @@ fn corrupt(member: &Member, from: i64, to: Revision, change: impl FnOnce(&mut Ve
     let stored = member.backend.get(bucket, &position(from)).unwrap();
     let mut value = stored.unwrap().to_vec();
     change(&mut value);
-    let (key, value) = (position(from), value.into());
+    let key = position(from);
+    let value = value.into();
     let put = Op::Put {
         bucket,
         key: position(to),
@@ -138,7 +139,8 @@ impl Observer for Steps {
 /// A restart between the two deletions would otherwise bring the key back.
 #[test]
 fn put_at_a_corrupt_position_is_deleted_before_its_tombstone() {
-    let (dir, steps) = (tempfile::tempdir().unwrap(), Arc::new(Steps::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let steps = Arc::new(Steps::default());
     let config = Config {
         compaction_batch_limit: Some(1),
         observer: Some(steps.clone()),
@@ -164,7 +166,8 @@ fn record_with_a_corrupt_tombstone_marker_is_compacted() {
     let position = Revision::new(member.delete("deleted", ""), 0).key(true);
     let last = member.put("kept", "1");
     member.backend.flush().unwrap();
-    let (bucket, key) = (Bucket::Key, Bytes::copy_from_slice(position.as_ref()));
+    let bucket = Bucket::Key;
+    let key = Bytes::copy_from_slice(position.as_ref());
     let put = Op::Put {
         bucket,
         key: [&key[..key.len() - 1], b"u"].concat().into(),
@@ -190,7 +193,8 @@ fn store_does_not_open_with_revisions_out_of_order_in_a_leaf() {
         let position = Revision::new(member.delete("deleted", ""), 0).key(true);
         member.put("kept", "1");
         drop(member);
-        let (path, position) = (dir.path().join("db"), position.as_ref());
+        let path = dir.path().join("db");
+        let position = position.as_ref();
         let mut bytes = std::fs::read(&path).unwrap();
         for at in 0..bytes.len() - position.len() {
             if bytes[at..].starts_with(position) {
@@ -217,7 +221,8 @@ impl Observer for Gate {
 
 #[test]
 fn compactions_that_overflow_the_queue_are_covered_by_later_ones() {
-    let (dir, gate) = (tempfile::tempdir().unwrap(), Arc::new(Gate::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let gate = Arc::new(Gate::default());
     let config = Config {
         observer: Some(gate.clone()),
         ..Config::default()

@@ -33,7 +33,8 @@ fn with_unreadable_value(dir: &std::path::Path) -> Member {
 fn scrubber_reports_an_unreadable_page_and_continues_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let member = with_unreadable_value(dir.path());
-    let (mut scrubber, records) = (Scrubber::default(), Cell::new(0));
+    let mut scrubber = Scrubber::default();
+    let records = Cell::new(0);
     let count = || records.replace(records.get() + 1) < usize::MAX;
     let mut step = || member.store.verifier().scrub(&mut scrubber, &count);
     assert!(!step().unwrap());
@@ -75,7 +76,8 @@ fn read_bytes() -> Option<u64> {
 fn cold_reads_of_scattered_keys_leave_the_rest_of_the_file_on_the_disk() {
     const KEYS: usize = 1100;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (mut member, path) = (Member::open(dir.path()), dir.path().join("db"));
+    let mut member = Member::open(dir.path());
+    let path = dir.path().join("db");
     for number in 0..KEYS {
         member.put(&format!("a/{:04}", number * 97 % KEYS), &"x".repeat(7_000));
         member.put("other", &"x".repeat(48_000));

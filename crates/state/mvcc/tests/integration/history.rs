@@ -36,7 +36,8 @@ proptest! {
         max in (1..9_usize, 1..100_usize),
     ) {
         let dir = tempfile::tempdir().unwrap();
-        let (mut member, mut expected) = (Member::open(dir.path()), Vec::new());
+        let mut member = Member::open(dir.path());
+        let mut expected = Vec::new();
         let ranges: [KeyRange<&[u8]>; 2] = [KeyRange::new(b"a", b""), KeyRange::new(b"c", b"e")];
         for (key, is_put) in steps {
             let before = member.store.current_revision();

@@ -211,7 +211,8 @@ impl World {
         } = self;
         let member = member.as_mut().unwrap();
         let mut txn = member.writer.begin(&mut member.log);
-        let (base, main) = (model.current, model.current + 1);
+        let base = model.current;
+        let main = model.current + 1;
         assert_eq!(txn.base_revision(), base);
         let mut events: Vec<(EventKind, Vec<u8>)> = Vec::new();
         for op in ops {
@@ -223,7 +224,8 @@ impl World {
                     events.push((EventKind::Put, name(*key)));
                 }
                 Op::Delete(key, end) => {
-                    let (key, end) = (name(*key), range_end(*end));
+                    let key = name(*key);
+                    let end = range_end(*end);
                     let keys = model.keys(&key, &end, main);
                     let expected: Vec<_> = keys
                         .iter()
@@ -242,7 +244,8 @@ impl World {
                     }
                 }
                 Op::Range(key, end, options) => {
-                    let (key, end) = (name(*key), range_end(*end));
+                    let key = name(*key);
+                    let end = range_end(*end);
                     let now = if events.is_empty() { base } else { main };
                     let options = resolve(*options, base);
                     // Within a transaction, the current revision is the transaction's own.
@@ -296,7 +299,9 @@ impl World {
                 }
             }
             Step::Range(key, end, options) => {
-                let (key, end, options) = (name(*key), range_end(*end), resolve(*options, current));
+                let key = name(*key);
+                let end = range_end(*end);
+                let options = resolve(*options, current);
                 let got = self.member().store.range(&key, &end, &options);
                 assert_same(got, self.model.range(&key, &end, &options), current);
             }
@@ -344,7 +349,8 @@ impl World {
     }
 
     fn hash(&mut self, revision: i64) {
-        let (current, compacted) = (self.model.current, self.model.compacted);
+        let current = self.model.current;
+        let compacted = self.model.compacted;
         let member = self.member.as_ref().unwrap();
         let got = member.store.hashes().hash_kv(revision);
         if revision < 0 {
@@ -380,7 +386,8 @@ impl World {
     }
 
     fn events(&mut self, from: i64, max: usize) {
-        let (model, member) = (&self.model, self.member.as_ref().unwrap());
+        let model = &self.model;
+        let member = self.member.as_ref().unwrap();
         let got = member.store.history().events_since(from, max, 1 << 20);
         if from.max(1) < model.compacted {
             assert!(matches!(got, Err(Error::Compacted)));

@@ -120,7 +120,8 @@ fn read(
     range: impl FnOnce(&[u8], &[u8], &RangeOptions) -> Result<RangeResult, Error>,
 ) {
     options.revision = model.current - options.revision;
-    let (start, end) = (name(key / 2), name(KEYS - key % 2 * 100));
+    let start = name(key / 2);
+    let end = name(KEYS - key % 2 * 100);
     check(
         model,
         (&start, &end),
@@ -131,7 +132,8 @@ fn read(
 
 fn next_page(member: &Member, model: &Model, list: &mut List, end: &[u8]) {
     if list.revision == 0 {
-        (list.start, list.revision) = (name(0), (model.current - 1).max(1));
+        list.start = name(0);
+        list.revision = (model.current - 1).max(1);
     }
     let options = RangeOptions {
         limit: 70,
@@ -209,7 +211,8 @@ proptest! {
 fn a_list_that_continues_after_a_restore_counts_the_new_keys() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [(mut old, old_model), (new, new_model)] = [0, 1].map(|i| {
-        let (mut member, mut model) = (Member::open(dirs[i].path()), Model::default());
+        let mut member = Member::open(dirs[i].path());
+        let mut model = Model::default();
         commit(&mut member, &mut model, 0, 1 + i);
         commit(&mut member, &mut model, 0, 10);
         member.backend.flush().unwrap();
@@ -228,7 +231,8 @@ fn a_list_that_continues_after_a_restore_counts_the_new_keys() {
 #[test]
 fn lock_queries_agree_with_the_model() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut member, mut model) = (Member::open(dir.path()), Model::default());
+    let mut member = Member::open(dir.path());
+    let mut model = Model::default();
     let range = (&b"k"[..], &b"l"[..]);
     let query = |sort_order, max_create_revision| RangeOptions {
         limit: 1,

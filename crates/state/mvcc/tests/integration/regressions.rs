@@ -121,14 +121,13 @@ fn a_compaction_interrupted_anywhere_ends_in_the_same_state() {
     let mut member = Member::open_with(Arc::new(fs.clone()), dir.path(), slow.clone());
     history(&mut member);
     member.backend.flush().unwrap();
-    let (begin, current) = (fs.op_count(), member.store.current_revision());
+    let begin = fs.op_count();
+    let current = member.store.current_revision();
     let revision = current - 4;
     member.compact(revision).unwrap();
     let end = fs.op_count();
-    let (expected, hash) = (
-        records(&member.backend),
-        member.store.hashes().hash_kv(current).unwrap(),
-    );
+    let expected = records(&member.backend);
+    let hash = member.store.hashes().hash_kv(current).unwrap();
     assert_eq!(hash.hash, naive_hash_kv(&member.backend, revision, current));
     drop(member);
     let mut resumed = 0;
@@ -407,7 +406,8 @@ fn corruptions() -> [(Vec<u8>, Vec<u8>); 4] {
 #[test]
 fn image_with_corrupt_record_fails_verification() {
     for (from, to) in corruptions() {
-        let (from, to) = (&from[..], &to[..]);
+        let from = &from[..];
+        let to = &to[..];
         let dir = tempfile::tempdir().unwrap();
         let mut member = Member::open(dir.path());
         member.put("key-a", "value");
@@ -585,7 +585,8 @@ fn scrub(store: &mvcc::Store) -> Result<usize, Error> {
 #[test]
 fn scrubber_finds_corrupt_record() {
     for (from, to) in corruptions() {
-        let (from, to) = (&from[..], &to[..]);
+        let from = &from[..];
+        let to = &to[..];
         let dir = tempfile::tempdir().unwrap();
         let mut member = Member::open(dir.path());
         member.put("first", "1");
@@ -642,7 +643,8 @@ fn scrubber_stays_throttled_and_finds_a_missing_record_across_a_compaction() {
             };
             member.backend.background(vec![lost]).wait().unwrap();
         }
-        let (store, mut scrubber) = (member.store.clone(), Scrubber::default());
+        let store = member.store.clone();
+        let mut scrubber = Scrubber::default();
         let mut step = || {
             let records = std::cell::Cell::new(0);
             let is_complete = store.verifier().scrub(&mut scrubber, &|| {
@@ -816,7 +818,8 @@ fn a_large_transaction_is_visible_as_a_whole_or_not_at_all() {
 
 #[test]
 fn restore_replaces_the_contents() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     history(&mut member);
     member.compact(5).unwrap();
@@ -844,7 +847,8 @@ fn restore_replaces_the_contents() {
 /// if the new database lacks it.
 #[test]
 fn reads_continue_while_the_database_is_replaced() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let config = Config {
         value_cache_bytes: 0,
         ..config()
@@ -899,7 +903,8 @@ fn list_never_mixes_old_and_new_database() {
     let [mut member, other] = members;
     let stop = Arc::new(AtomicBool::new(false));
     let reader = std::thread::spawn({
-        let (store, stop) = (member.store.clone(), stop.clone());
+        let store = member.store.clone();
+        let stop = stop.clone();
         move || {
             while !stop.load(Ordering::Relaxed) {
                 let result = store.range(b"0", b"\0", &RangeOptions::default()).unwrap();
@@ -1106,7 +1111,8 @@ fn metadata_is_read_at_any_revision_after_the_compacted_one() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::open(dir.path());
     let stored = |member: &Member| mvcc::compacted_revision(&member.backend.view()).unwrap();
-    let (first, second) = (member.put("a", "1"), member.put("a", "2"));
+    let first = member.put("a", "1");
+    let second = member.put("a", "2");
     member.delete("a", "");
     assert_eq!(stored(&member), 0);
     member.compact(first).unwrap();

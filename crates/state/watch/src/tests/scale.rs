@@ -229,12 +229,14 @@ fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
     for n in 0..count {
         sim.write(&[(name(n), Some(Bytes::new()))]);
     }
-    let (mut received, mut drains) = (0, 0);
+    let mut received = 0;
+    let mut drains = 0;
     while received < count {
         sim.settle();
         let responses = drain(&mut receiver).len();
         assert!(responses > 0, "a parked watcher was not resumed");
-        (received, drains) = (received + responses, drains + 1);
+        received = received + responses;
+        drains = drains + 1;
     }
     assert_eq!(received, count);
     let group = StreamConfig::default().items;

@@ -298,7 +298,8 @@ fn commit_before_the_deferred_scan_loses_nothing() {
 
 #[test]
 fn replace_rejects_corrupt_file_although_scans_are_deferred() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     create(other.path(), 50);
     let mut file = std::fs::read(other.path().join("db")).unwrap();
     let record = [7; 300];

@@ -257,7 +257,8 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let (mut backend, mut writer) = open(dir.path());
         // Expected content with and without the current entry.
-        let (mut now, mut completed) = (Model::new(), Model::new());
+        let mut now = Model::new();
+        let mut completed = Model::new();
         let mut index = 0;
         let mut views: Vec<(View, Model)> = Vec::new();
         for step in steps {

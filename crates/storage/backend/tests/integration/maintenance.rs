@@ -48,7 +48,8 @@ fn defrag_reclaims_space_of_deleted_records() {
     fill(&mut writer, 1, 20_000);
     backend.flush().unwrap();
     delete_revisions(&backend, 1..19_000);
-    let (before, size) = (content(&backend), backend.size());
+    let before = content(&backend);
+    let size = backend.size();
     assert!(
         backend.size_in_use() < size / 5,
         "pages of deleted records are freed immediately"
@@ -79,7 +80,8 @@ fn defrag_under_load_loses_no_change() {
     let (backend, mut writer) = backend::open(real(), config).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let defragmenter = std::thread::spawn({
-        let (backend, stop) = (backend.clone(), stop.clone());
+        let backend = backend.clone();
+        let stop = stop.clone();
         move || {
             let mut runs = 0;
             while !stop.load(Ordering::SeqCst) {
@@ -286,7 +288,8 @@ fn cancelable_defrag_never_leaves_the_old_file_to_a_long_reader() {
     fill(&mut writer, 1, 30_000);
     backend.flush().unwrap();
     delete_revisions(&backend, 1..15_000);
-    let (before, size) = (content(&backend), backend.size());
+    let before = content(&backend);
+    let size = backend.size();
     let readers: [&dyn Fn() -> backend::View; 3] = [
         &|| backend.snapshot().unwrap().view().unwrap(),
         &|| backend.view().with_checked_reads(),

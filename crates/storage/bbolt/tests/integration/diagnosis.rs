@@ -88,7 +88,8 @@ impl Sample {
 #[test]
 fn listing_gives_every_page_its_kind() {
     let sample = Sample::new();
-    let (meta, branch) = (sample.meta(), sample.branch());
+    let meta = sample.meta();
+    let branch = sample.branch();
     let expected = (0..meta.high_water).map(|id| match id {
         0 | 1 => PageKind::Meta,
         2 | 3 => PageKind::Free,

@@ -115,7 +115,8 @@ fn apply(bytes: &mut Vec<u8>, corruption: &Corruption) {
             }
         }
         Corruption::CopyPage(from, to) => {
-            let (from, to) = (from % pages, to % pages);
+            let from = from % pages;
+            let to = to % pages;
             let copy = bytes[from * PAGE_SIZE..(from + 1) * PAGE_SIZE].to_vec();
             bytes[to * PAGE_SIZE..(to + 1) * PAGE_SIZE].copy_from_slice(&copy);
             if to >= 2 && from % 2 == 0 {

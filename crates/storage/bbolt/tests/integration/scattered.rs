@@ -107,7 +107,8 @@ fn scans_and_deletions_touch_only_the_pages_that_they_need() {
         });
     }
     check(&path, "requested values", leaf_bytes * 5 / 4, |db| {
-        let (tx, with_len) = (db.read().unwrap(), |key| (key, VALUE.len()));
+        let tx = db.read().unwrap();
+        let with_len = |key| (key, VALUE.len());
         tx.request(b"key", &keys.iter().map(with_len).collect::<Vec<_>>());
         let requested = bytes_read_by_this_thread();
         for key in &keys {
@@ -133,7 +134,8 @@ fn scans_of_a_file_that_fits_into_the_cache_read_ahead() {
             ..options()
         };
         let db = open_cold(&path, cached);
-        let (tx, before) = (db.read().unwrap(), bytes_read_by_this_thread());
+        let tx = db.read().unwrap();
+        let before = bytes_read_by_this_thread();
         read(&tx, tx.bucket(b"key").unwrap().unwrap());
         match bytes_read_by_this_thread() - before {
             0 => testkit::skip::report(&Skip::new(format!("{name} read no disk"))),
@@ -180,7 +182,8 @@ fn request_covers_the_whole_of_a_shared_leaf() {
     db.close().unwrap();
     let first_pages = wanted.len() as u64 * 4096;
     check(&path, "shared leaves", 4 * first_pages, |db| {
-        let (tx, with_len) = (db.read().unwrap(), |key| (key, value.len()));
+        let tx = db.read().unwrap();
+        let with_len = |key| (key, value.len());
         tx.request(b"key", &wanted.iter().map(with_len).collect::<Vec<_>>());
         let requested = bytes_read_by_this_thread();
         for key in &wanted {

@@ -67,7 +67,8 @@ fn raw_pages_agree_with_the_listing_and_refer_to_every_page_once() {
         let read = |id| RawPage::read(file.as_ref(), id, PAGE_SIZE).unwrap();
         let metas = [0, 1].map(|id| read(id).meta().unwrap());
         let meta = metas.iter().max_by_key(|it| it.txid).unwrap();
-        let (pages, mut referenced) = (tx.pages().unwrap(), vec![0, 1, meta.root, meta.freelist]);
+        let pages = tx.pages().unwrap();
+        let mut referenced = vec![0, 1, meta.root, meta.freelist];
         for info in pages.iter().filter(|it| it.kind != PageKind::Free) {
             let page = read(info.id);
             assert_eq!((page.id(), page.kind()), (info.id, Some(info.kind)));

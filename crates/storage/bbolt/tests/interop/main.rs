@@ -364,7 +364,8 @@ fn go_opens_a_copy_made_while_writing() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (file, copy) = (dir.path().join("db"), dir.path().join("copy"));
+    let file = dir.path().join("db");
+    let copy = dir.path().join("copy");
     let mut random = Rng::new(11);
     write(&file, &no_sync_options(), &mut random, 400);
     let expected = dump(&file, &no_sync_options());

@@ -107,7 +107,8 @@ impl DbReceiver {
         failpoint::fail!(snapDBDirSyncError => |source| Error::Io { path: dir, source });
         self.fs.sync_dir(&dir).at(&dir)?;
         self.observer.snap_db_saved(sync, self.start.elapsed());
-        let (path, bytes) = (self.target.display().to_string(), self.written);
+        let path = self.target.display().to_string();
+        let bytes = self.written;
         tracing::info!(path, bytes, "saved database snapshot to disk");
         Ok(self.written)
     }

@@ -108,7 +108,8 @@ fn run(fault: Fault) -> bool {
     assert!(wal.close().is_err(), "{context}");
     let (wal, found) = open(&dir).unwrap_or_else(|e| panic!("{context}: {e}"));
     let mut after = Driver::new(wal);
-    (after.steps, after.durable) = (steps, durable);
+    after.steps = steps;
+    after.durable = durable;
     assert!(is_prefix(&after, &found), "{context}");
     true
 }

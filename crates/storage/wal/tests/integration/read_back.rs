@@ -40,7 +40,8 @@ proptest! {
         segment_size in prop::sample::select(vec![100_000, 2_000_000]),
     ) {
         let root = tempfile::tempdir().unwrap();
-        let (dir, options) = (root.path().join("wal"), Options { segment_size, ..options() });
+        let dir = root.path().join("wal");
+        let options = Options { segment_size, ..options() };
         let mut wal = Wal::create(real(), &dir, METADATA, options.clone()).unwrap();
         let mut log: Vec<Entry> = Vec::new();
         for (overwritten, count, size) in appends {
@@ -116,7 +117,8 @@ fn read_survives_the_purge_of_its_segment() {
     let dir = root.path().join("wal");
     let mut wal = Wal::create(real(), &dir, METADATA, options()).unwrap();
     write(&mut wal, 1..=100);
-    let (located, first) = (wal.reader().locate(2..5), segment_names(&dir).remove(0));
+    let located = wal.reader().locate(2..5);
+    let first = segment_names(&dir).remove(0);
     wal.release_to(99);
     wal::purge::segments(real().as_ref(), &dir, 1).unwrap();
     assert!(!segment_names(&dir).contains(&first));

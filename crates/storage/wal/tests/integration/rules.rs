@@ -480,7 +480,8 @@ fn create_rejects_directory_with_unrelated_files() {
     assert!(error_message(try_create()).ends_with("not part of a write-ahead log: mine"));
     std::fs::remove_file(dir.join("mine")).unwrap();
     // A new WAL would be created in the sibling `.tmp` directory, which is checked too.
-    let (other, sibling) = (root.path().join("wal"), root.path().join("wal.tmp"));
+    let other = root.path().join("wal");
+    let sibling = root.path().join("wal.tmp");
     std::fs::create_dir(&sibling).unwrap();
     put(&sibling.join("mine"), b"x");
     let error = error_message(Wal::create(

@@ -131,7 +131,8 @@ fn snapshot_on_a_full_disk_frees_the_promised_segment_even_without_room_for_its_
         disk.set_free_space(1 << 20);
         assert_eq!(wal.frees_segment_at(), None);
         disk.set_free_space(0);
-        let (index, before) = (wal.frees_segment_at().unwrap(), segment_names(&dir));
+        let index = wal.frees_segment_at().unwrap();
+        let before = segment_names(&dir);
         if fails {
             disk.fail(Fault {
                 kind: OpKind::Create,

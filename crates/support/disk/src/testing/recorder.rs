@@ -259,10 +259,12 @@ impl Fs for RecordingFs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from_names, to_names) = (self.shared.names(from)?, self.shared.names(to)?);
+        let from_names = self.shared.names(from)?;
+        let to_names = self.shared.names(to)?;
         let mut state = self.shared.lock();
         state.hit(OpKind::Rename)?;
-        let (from_entry, to_entry) = (state.locate(&from_names)?, state.locate(&to_names)?);
+        let from_entry = state.locate(&from_names)?;
+        let to_entry = state.locate(&to_names)?;
         RealFs.rename(from, to)?;
         if let Some(node) = state
             .live
@@ -284,7 +286,8 @@ impl Fs for RecordingFs {
     }
 
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        let (one_names, other_names) = (self.shared.names(one)?, self.shared.names(other)?);
+        let one_names = self.shared.names(one)?;
+        let other_names = self.shared.names(other)?;
         let mut state = self.shared.lock();
         state.hit(OpKind::Rename)?;
         let entries = (state.locate(&one_names)?, state.locate(&other_names)?);
@@ -293,7 +296,8 @@ impl Fs for RecordingFs {
             return Err(io::ErrorKind::Unsupported.into());
         }
         RealFs.exchange(one, other)?;
-        let (dir, names) = (entries.0.0, (entries.0.1, entries.1.1));
+        let dir = entries.0.0;
+        let names = (entries.0.1, entries.1.1);
         image::exchange(&mut state.live, dir, &names);
         state.ops.push(Op::Exchange { dir, names });
         Ok(())

@@ -65,7 +65,9 @@ fn unsynced_writes_tear_only_at_sectors() {
         .open(&dir.path().join("a"), OpenOptions::write())
         .unwrap();
     file.write_all_at(&[2; 2000], 100).unwrap();
-    let (mut torn, mut lost, mut kept) = (0, 0, 0);
+    let mut torn = 0;
+    let mut lost = 0;
+    let mut kept = 0;
     for seed in 0..60 {
         let got = read(image(&fs, 1, seed).path(), "a").unwrap();
         assert_eq!(got.len(), 4096);
@@ -118,7 +120,8 @@ fn rename_is_atomic_and_durable_after_directory_sync() {
 #[test]
 fn exchange_is_atomic() {
     let (dir, fs) = recorder();
-    let (one, other) = (dir.path().join("one"), dir.path().join("other"));
+    let one = dir.path().join("one");
+    let other = dir.path().join("other");
     for path in [&one, &other] {
         let name = path.file_name().unwrap().as_encoded_bytes();
         let file = fs.open(path, OpenOptions::create()).unwrap();
@@ -132,7 +135,8 @@ fn exchange_is_atomic() {
     for seed in 0..20 {
         let image = image(&fs, n, seed);
         let found = (read(image.path(), "one"), read(image.path(), "other"));
-        let (first, second) = (found.0.unwrap(), found.1.unwrap());
+        let first = found.0.unwrap();
+        let second = found.1.unwrap();
         assert_ne!(first, second);
         assert!(seed > 1 || (first == b"other") == (seed == 1));
     }

@@ -28,7 +28,8 @@ impl Cluster {
         pairs: impl Iterator<Item = Pair<'a>>,
         prefix: &[u8],
     ) -> Result<Self, SeveralClusters> {
-        let (mut roots, mut encrypted) = (BTreeSet::new(), Vec::new());
+        let mut roots = BTreeSet::new();
+        let mut encrypted = Vec::new();
         for pair in pairs {
             if let Some(object) = pair.object() {
                 roots.extend(root_of(pair.key, &object));

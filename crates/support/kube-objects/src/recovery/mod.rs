@@ -46,7 +46,8 @@ impl Change<'_> {
         let Some(after) = self.after else {
             return Fate::Deleted;
         };
-        let (old, new) = (self.before.object(), after.object());
+        let old = self.before.object();
+        let new = after.object();
         // An object that was written back has a new key, but is still the same.
         let is_recreated = match [&old, &new].map(|object| object.as_ref()?.metadata("uid")) {
             [Some(old), Some(new)] => old != new,

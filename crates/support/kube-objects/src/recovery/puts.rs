@@ -35,7 +35,8 @@ impl Puts {
         mut survey: Survey,
         options: PutOptions,
     ) -> Self {
-        let (mut order, mut notes) = (Vec::new(), Notes::default());
+        let mut order = Vec::new();
+        let mut notes = Notes::default();
         for (at, change) in changes.iter().enumerate() {
             let pair = change.before;
             if !cluster.contains(pair.key) {
@@ -172,7 +173,9 @@ enum Stage {
 
 /// Returns a sort key for each change. Owners come first, in case a garbage collector is running.
 fn ranks(changes: &[Change<'_>]) -> Vec<(Stage, usize)> {
-    let (mut ranks, mut positions, mut references) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let mut ranks = Vec::new();
+    let mut positions = BTreeMap::new();
+    let mut references = Vec::new();
     for (at, change) in changes.iter().enumerate() {
         let object = change.before.object();
         ranks.push((stage(change.before, object.as_ref()), 0));

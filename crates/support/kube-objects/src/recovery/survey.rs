@@ -126,7 +126,8 @@ impl Survey {
         {
             let selector = object.root.get(&["spec", "selector"]);
             if selector.is_none_or(|it| it.entries().is_empty()) {
-                let (services, name) = (split_last(resource).0, &pair.key[resource.len()..]);
+                let services = split_last(resource).0;
+                let name = &pair.key[resource.len()..];
                 self.manual_endpoints
                     .insert([services, b"/endpoints", name].concat());
             }
@@ -214,9 +215,11 @@ impl Survey {
 /// Returns the key of a custom resource's definition.
 fn definition_key(key: &[u8], object: &Object) -> Option<Vec<u8>> {
     const DEFINITIONS: &[u8] = b"apiextensions.k8s.io/customresourcedefinitions/";
-    let (root, (group, _)) = (root_of(key, object)?, group_and_kind(object));
+    let root = root_of(key, object)?;
+    let (group, _) = group_and_kind(object);
     let mut segments = key.strip_prefix(&root[..])?.split(|byte| *byte == b'/');
-    let (first, plural) = (segments.next()?, segments.next()?);
+    let first = segments.next()?;
+    let plural = segments.next()?;
     // These are the only built-in groups that are part of a key.
     let is_built_in = matches!(group, "apiextensions.k8s.io" | "apiregistration.k8s.io");
     (first == group.as_bytes() && !is_built_in)

@@ -161,7 +161,8 @@ impl Printer<'_> {
     fn flow(&mut self, text: &str, style: Style, indent: Option<usize>) -> Result<(), Error> {
         self.push(style.quote());
         for (at, c) in text.char_indices() {
-            let (before, after) = (&text[..at], &text[at + c.len_utf8()..]);
+            let before = &text[..at];
+            let after = &text[at + c.len_utf8()..];
             let is_first_space = c == ' ' && !before.is_empty() && !before.ends_with(' ');
             let precedes_space = after.starts_with(' ');
             let can_fold =

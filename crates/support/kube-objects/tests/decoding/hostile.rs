@@ -19,7 +19,8 @@ fn error(value: &[u8]) -> Error {
 fn nested(depth: usize) -> [Vec<u8>; 4] {
     let wrap = |field| (1..depth).fold(bytes(field, ""), |inner, _| bytes(field, inner));
     let schema = message(2, &[message(5, &[bytes(1, wrap(28))])]);
-    let (open, close) = ("[".repeat(depth), "]".repeat(depth));
+    let open = "[".repeat(depth);
+    let close = "]".repeat(depth);
     [
         format!(r#"{{"apiVersion":"v1","kind":"A","a":{open}{close}}}"#).into_bytes(),
         cbor(&[vec![0x81; depth - 1], vec![0x80]].concat()),

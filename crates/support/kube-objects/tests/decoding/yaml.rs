@@ -45,7 +45,8 @@ proptest! {
     #[test]
     fn output_parses_back_and_has_no_control_characters(spec in tree()) {
         let value = custom(&spec);
-        let (yaml, json) = (object(&value).to_yaml(EVERYTHING)?, object(&value).to_json(EVERYTHING)?);
+        let yaml = object(&value).to_yaml(EVERYTHING)?;
+        let json = object(&value).to_json(EVERYTHING)?;
         prop_assert!(!yaml.contains(|c: char| c.is_control() && c != '\n'), "{yaml:?}");
         prop_assert!(!json.contains(char::is_control), "{json:?}");
         prop_assert_eq!(&data(&value)["spec"], &spec);

@@ -27,7 +27,8 @@ impl<F: Future> State<F> {
         if !self.is_finished
             && let Poll::Ready(output) = self.future.as_mut().poll(&mut Context::from_waker(waker))
         {
-            (self.is_finished, self.output) = (true, Some(output));
+            self.is_finished = true;
+            self.output = Some(output);
         }
     }
 }

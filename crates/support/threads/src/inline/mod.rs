@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn only_wakeups_inside_poll_inline_bypass_the_owner() {
-        let (runtime, owner) = (runtime(), Arc::new(Owner::default()));
+        let runtime = runtime();
+        let owner = Arc::new(Owner::default());
         let (mut task, polls) = task(&runtime, 9);
         assert!(owner.poll(&mut task).is_pending());
         let (phase, waker) = polls.try_recv().unwrap();
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn owner_receives_the_result_of_an_inline_poll() {
-        let (runtime, owner) = (runtime(), Arc::new(Owner::default()));
+        let runtime = runtime();
+        let owner = Arc::new(Owner::default());
         let (mut task, polls) = task(&runtime, 2);
         assert!(owner.poll(&mut task).is_pending());
         let (_, waker) = polls.try_recv().unwrap();
@@ -235,7 +237,8 @@ mod tests {
 
     #[test]
     fn task_that_is_being_polled_is_woken_on_its_own_thread() {
-        let (runtime, owner) = (runtime(), Arc::new(Owner::default()));
+        let runtime = runtime();
+        let owner = Arc::new(Owner::default());
         let _runtime = runtime.enter();
         let mut task = InlineTask::new(poll_fn(|cx| {
             poll_inline(|| cx.waker().wake_by_ref());
@@ -247,7 +250,8 @@ mod tests {
 
     #[test]
     fn tasks_beyond_the_limit_run_on_their_own_threads() {
-        let (runtime, owner) = (runtime(), Arc::new(Owner::default()));
+        let runtime = runtime();
+        let owner = Arc::new(Owner::default());
         let mut tasks: Vec<_> = (0..MAX_INLINE_CONNECTIONS + 3)
             .map(|_| task(&runtime, 9))
             .collect();
@@ -266,7 +270,8 @@ mod tests {
 
     #[test]
     fn dropping_the_task_drops_its_future_although_wakers_remain() {
-        let (runtime, owner) = (runtime(), Arc::new(Owner::default()));
+        let runtime = runtime();
+        let owner = Arc::new(Owner::default());
         let (mut task, polls) = task(&runtime, 9);
         assert!(owner.poll(&mut task).is_pending());
         let (_, waker) = polls.try_recv().unwrap();

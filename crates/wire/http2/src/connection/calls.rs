@@ -138,7 +138,8 @@ impl<S: Service> Connection<S> {
     /// Closes a stream whose response is complete.
     pub(super) fn finish_call(&mut self, slot: usize) {
         let stream = &self.streams[slot];
-        let (id, open) = (stream.id, stream.remote_open);
+        let id = stream.id;
+        let open = stream.remote_open;
         if open {
             // The client need not send the rest.
             self.sender.reset(id, Reason::NoError);

@@ -43,7 +43,8 @@ impl<S: Service> Connection<S> {
 
     /// Returns whether the memory of stalled calls matters to a call that could proceed.
     fn is_memory_wanted(&mut self) -> bool {
-        let (pool, reads) = (self.sender.unsent.pool(), self.intake.reads());
+        let pool = self.sender.unsent.pool();
+        let reads = self.intake.reads();
         let is_running = std::mem::replace(&mut self.stalls.reads, reads) != reads;
         let shortages = pool.shortages();
         let had_shortage = std::mem::replace(&mut self.stalls.shortages, shortages) != shortages;

@@ -52,7 +52,8 @@ impl<'a> Certificate<'a> {
         let algorithm = read_algorithm(&mut fields, &mut outer)?;
         let issuer = read_name(&mut fields)?;
         let mut validity = fields.sequence().ok_or("x509: malformed validity")?;
-        let (not_before, not_after) = (time::read(&mut validity)?, time::read(&mut validity)?);
+        let not_before = time::read(&mut validity)?;
+        let not_after = time::read(&mut validity)?;
         let subject = read_name(&mut fields)?;
         let key_info = fields.element(SEQUENCE).ok_or("x509: malformed spki")?.raw;
         let key = PublicKey::parse(key_info)?;
@@ -99,7 +100,8 @@ impl<'a> Certificate<'a> {
 
     /// Checks the validity period.
     pub(crate) fn check_time(&self, now: i64) -> Result<(), VerifyError> {
-        let (not_before, not_after) = (self.not_before, self.not_after);
+        let not_before = self.not_before;
+        let not_after = self.not_after;
         if now < not_before {
             return Err(VerifyError::NotYetValid { now, not_before });
         }
@@ -214,7 +216,8 @@ mod tests {
     #[test]
     fn reports_first_missing_element() {
         let sequence = |parts: &[&[u8]]| encode(SEQUENCE, &parts.concat());
-        let (number, text) = ([INTEGER, 1, 7], [0x0c, 1, b'a']);
+        let number = [INTEGER, 1, 7];
+        let text = [0x0c, 1, b'a'];
         let algorithm = sequence(&[&text]);
         let signed = sequence(&[&number, &algorithm]);
         for (bytes, expected) in [

@@ -60,7 +60,8 @@ impl<'a> Constraints<'a> {
 impl<'a> Subtree<'a> {
     fn network(bytes: &[u8]) -> Option<Self> {
         let (base, mask) = bytes.split_at(bytes.len() / 2);
-        let (base, mask) = (address(base)?, leading_bits(address(mask)?));
+        let base = address(base)?;
+        let mask = leading_bits(address(mask)?);
         let prefix_bits = mask.leading_ones();
         (prefix_bits == mask.count_ones()).then_some(Self::Network { base, prefix_bits })
     }
@@ -104,7 +105,8 @@ impl<'a> Mailbox<'a> {
 
 /// Splits what follows an opening quote into the local part and the domain.
 fn quoted_local_part(text: &str) -> Option<(String, &str)> {
-    let (mut local, mut rest) = (String::new(), text.chars());
+    let mut local = String::new();
+    let mut rest = text.chars();
     loop {
         local.push(match rest.next()? {
             '"' => break,
@@ -119,7 +121,8 @@ fn quoted_local_part(text: &str) -> Option<(String, &str)> {
 
 /// Splits an address without quotes into the local part and the domain.
 fn plain_local_part(text: &str) -> Option<(String, &str)> {
-    let (mut local, mut rest) = (String::new(), text.chars());
+    let mut local = String::new();
+    let mut rest = text.chars();
     loop {
         local.push(match rest.next()? {
             '@' => break,

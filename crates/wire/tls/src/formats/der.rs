@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn lengths_must_be_in_bounds_and_in_their_shortest_form() {
         for len in [0, 127, 128, 255, 256, 70_000] {
-            let (content, rest) = (vec![7; len], [9]);
+            let content = vec![7; len];
+            let rest = [9];
             let input = [&encode(SET, &content)[..], &rest].concat();
             let mut reader = Reader(&input);
             assert_eq!(reader.content(SET), Some(&content[..]));

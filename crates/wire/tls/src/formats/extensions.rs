@@ -107,7 +107,8 @@ impl<'a> Extension<'a> {
 impl<'a> Extensions<'a> {
     /// Parses the content of a certificate's sequence of extensions.
     pub(crate) fn parse(list: Reader<'a>) -> Result<Self, String> {
-        let (mut parsed, mut seen) = (Self::default(), BTreeSet::new());
+        let mut parsed = Self::default();
+        let mut seen = BTreeSet::new();
         for extension in Extension::parse_list(list)? {
             if !seen.insert(extension.oid) {
                 let oid = der::oid_text(extension.oid);

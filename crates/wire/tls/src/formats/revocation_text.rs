@@ -49,7 +49,8 @@ pub(crate) fn lists(file: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
 /// this finds a block that is indented or follows other text on its line, as in templates.
 fn split(text: &str) -> (Vec<Block>, String) {
     let mut parts = text.split(BEGIN);
-    let (mut blocks, mut rest) = (Vec::new(), parts.next().unwrap_or_default().to_owned());
+    let mut blocks = Vec::new();
+    let mut rest = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         if let Some((block, after)) = first_block(part) {
             blocks.push(block);

@@ -39,7 +39,8 @@ pub fn self_signed(fs: &dyn Fs, options: &AutoTls<'_>) -> Result<TlsFiles, Error
     }
     let dir = std::path::absolute(options.dir).unwrap_or_else(|_| options.dir.to_owned());
     create_dir(fs, &dir)?;
-    let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let cert = dir.join("cert.pem");
+    let key = dir.join("key.pem");
     if !(fs.exists(&cert) && fs.exists(&key)) {
         let (cert_pem, key_pem) = generate(options.hosts, options.years).map_err(log_error)?;
         write_atomically(fs, &cert, &cert_pem, 0o644)?;
@@ -48,7 +49,8 @@ pub fn self_signed(fs: &dyn Fs, options: &AutoTls<'_>) -> Result<TlsFiles, Error
         tracing::info!(path = %key.display(), "created key file");
         let _ = fs.sync_dir(&dir);
     }
-    let (cert, key) = (path_string(&cert), path_string(&key));
+    let cert = path_string(&cert);
+    let key = path_string(&key);
     Ok(TlsFiles {
         client_cert: cert.clone(),
         client_key: key.clone(),

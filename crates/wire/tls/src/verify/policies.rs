@@ -19,8 +19,9 @@ type PolicySet<'a> = BTreeSet<&'a [u8]>;
 pub(crate) fn check(path: &[&Certificate<'_>]) -> Result<(), VerifyError> {
     let (leaf, intermediates) = path.split_first().ok_or_else(VerifyError::malformed)?;
     let mut expected = PolicySet::from([ANY_POLICY]);
-    let (mut until_explicit, mut until_no_mapping, mut until_no_any) =
-        (u64::MAX, u64::MAX, u64::MAX);
+    let mut until_explicit = u64::MAX;
+    let mut until_no_mapping = u64::MAX;
+    let mut until_no_any = u64::MAX;
     // Go disregards mappings, even invalid ones, from the first certificate without policies on.
     let mut all_have_policies = true;
     for certificate in intermediates.iter().rev() {

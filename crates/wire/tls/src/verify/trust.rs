@@ -107,7 +107,9 @@ impl TrustStore {
         now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), VerifyError> {
-        let (leaf, usage, now) = (&chain.leaf, chain.usage, now.as_secs() as i64);
+        let leaf = &chain.leaf;
+        let usage = chain.usage;
+        let now = now.as_secs() as i64;
         if self.all.iter().any(|trusted| trusted.as_ref() == leaf.der) {
             return path::check_certificate(leaf, now, usage);
         }

@@ -315,7 +315,8 @@ async fn enforces_path_length_limit() {
 #[tokio::test]
 async fn rejects_certificate_from_expired_ca() {
     let dir = Dir::new();
-    let (ca, expired) = (Ca::new("ca"), Ca::expired("late"));
+    let ca = Ca::new("ca");
+    let expired = Ca::expired("late");
     let mut files = dir.trusting("server", &ca.server(), &ca);
     files.trusted_ca = dir.put("late.crt", expired.pem());
     let server = server(&files);

@@ -67,7 +67,8 @@ struct Listener {
 
 impl Listener {
     fn new() -> Self {
-        let (dir, ca) = (Dir::new(), Ca::new("ca"));
+        let dir = Dir::new();
+        let ca = Ca::new("ca");
         let mut issuer = RootCertStore::empty();
         issuer.add(from_pem(&ca.pem()).into()).unwrap();
         Self {
@@ -165,7 +166,9 @@ async fn compare(generator: &Path, args: &[&str]) {
     let mut command = Command::new(generator);
     let mut child = command.args(args).stdout(Stdio::piped()).spawn().unwrap();
     let listener = Listener::new();
-    let (mut count, mut accepted, mut differences) = (0, 0, Vec::new());
+    let mut count = 0;
+    let mut accepted = 0;
+    let mut differences = Vec::new();
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
         let case = Case::parse(&line);

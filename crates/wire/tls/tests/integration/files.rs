@@ -53,7 +53,8 @@ fn startup_errors_match_etcd() {
 
 #[tokio::test]
 async fn a_key_is_found_beside_an_encrypted_or_foreign_one() {
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     let leaf = ca.server();
     let files = dir.pair("server", &leaf);
     let encrypted = common::to_pem("ENCRYPTED PRIVATE KEY", &[0x30, 0]);
@@ -73,15 +74,14 @@ async fn a_key_is_found_beside_an_encrypted_or_foreign_one() {
 #[tokio::test]
 async fn a_new_certificate_is_used_at_the_next_handshake() {
     let dir = Dir::new();
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
     let server = server(&dir.pair("server", &old.server()));
-    let (trusts_old, trusts_new) = (
-        anonymous_client(&dir, &old),
-        client(&TlsFiles {
-            trusted_ca: dir.put("new-ca.crt", new.pem()),
-            ..TlsFiles::default()
-        }),
-    );
+    let trusts_old = anonymous_client(&dir, &old);
+    let trusts_new = client(&TlsFiles {
+        trusted_ca: dir.put("new-ca.crt", new.pem()),
+        ..TlsFiles::default()
+    });
     assert!(handshake(&server, &trusts_old).await.client.is_ok());
     assert!(handshake(&server, &trusts_new).await.client.is_err());
 
@@ -101,7 +101,8 @@ async fn a_new_certificate_is_used_at_the_next_handshake() {
 #[tokio::test]
 async fn client_certificate_is_reloaded() {
     let dir = Dir::new();
-    let (ca, other) = (Ca::new("ca"), Ca::new("other"));
+    let ca = Ca::new("ca");
+    let other = Ca::new("other");
     let server = server(&dir.trusting("server", &ca.server(), &ca));
     let client = client(&dir.trusting("client", &other.issue("alice", |_| {}), &ca));
     assert!(handshake(&server, &client).await.server.is_err());
@@ -113,16 +114,16 @@ async fn client_certificate_is_reloaded() {
 #[tokio::test]
 async fn ca_bundle_is_reloaded_only_if_valid() {
     let dir = Dir::new();
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
     let files = dir.trusting("server", &old.server(), &old);
     let server = server(&files);
     let of = |ca: &Ca, name: &str| client(&dir.trusting(name, &ca.issue(name, |_| {}), &old));
-    let (first, second) = (of(&old, "first"), of(&new, "second"));
+    let first = of(&old, "first");
+    let second = of(&new, "second");
     let verdicts = async || {
-        let (first, second) = (
-            handshake(&server, &first).await,
-            handshake(&server, &second).await,
-        );
+        let first = handshake(&server, &first).await;
+        let second = handshake(&server, &second).await;
         (first.server.is_ok(), second.server.is_ok())
     };
     assert_eq!(verdicts().await, (true, false));
@@ -146,14 +147,13 @@ async fn ca_bundle_is_reloaded_only_if_valid() {
 async fn revocation_applies_from_next_connection() {
     let dir = Dir::new();
     let ca = Ca::new("ca");
-    let (alice, bob) = (ca.issue("alice", |_| {}), ca.issue("bob", |_| {}));
+    let alice = ca.issue("alice", |_| {});
+    let bob = ca.issue("bob", |_| {});
     let mut files = dir.trusting("server", &ca.server(), &ca);
     files.crl = dir.at("crl").to_str().unwrap().to_owned();
     let server = server(&files);
-    let (alice_client, bob_client) = (
-        client(&dir.trusting("alice", &alice, &ca)),
-        client(&dir.trusting("bob", &bob, &ca)),
-    );
+    let alice_client = client(&dir.trusting("alice", &alice, &ca));
+    let bob_client = client(&dir.trusting("bob", &bob, &ca));
     let rejection = async |client| handshake(&server, client).await.server.err();
 
     // As in etcd, a CRL that has never been valid rejects every client certificate.

@@ -223,10 +223,8 @@ async fn silent_client_times_out() {
         let (server_io, mut client_io) = connection().await;
         let addrs = ConnAddrs::of(&server_io);
         client_io.write_all(sent).await.unwrap();
-        let (local, remote) = (
-            server_io.local_addr().unwrap(),
-            server_io.peer_addr().unwrap(),
-        );
+        let local = server_io.local_addr().unwrap();
+        let remote = server_io.peer_addr().unwrap();
         let rejection = server.accept(server_io, &addrs).await.unwrap_err();
         assert_eq!(
             rejection.to_string(),
@@ -362,11 +360,9 @@ async fn peer_certificate_must_match_remote_address() {
     });
     let anywhere = ca.issue("peer", |_| {});
     let of = |name: &str, leaf| client(&dir.trusting(name, leaf, &ca));
-    let (elsewhere, here, anywhere) = (
-        of("elsewhere", &elsewhere),
-        of("here", &here),
-        of("anywhere", &anywhere),
-    );
+    let elsewhere = of("elsewhere", &elsewhere);
+    let here = of("here", &here);
+    let anywhere = of("anywhere", &anywhere);
     let server = port(&files);
     assert_eq!(
         handshake(&server, &elsewhere).await.rejection(),

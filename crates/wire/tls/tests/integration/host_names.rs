@@ -25,7 +25,8 @@ fn verdicts(output: &str) -> BTreeMap<&str, BTreeMap<&str, bool>> {
 async fn dialers_and_their_checks_accept_every_host_that_go_accepts() {
     let generator = need!(interop::build_go_binary("chaincheck"));
     let output = Command::new(generator).arg("hosts").output().unwrap();
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     let client = anonymous_client(&dir, &ca);
     for (san, go) in verdicts(str::from_utf8(&output.stdout).unwrap()) {
         let leaf = ca.issue("server", |params| params.subject_alt_names = vec![dns(san)]);
@@ -51,7 +52,8 @@ async fn dialers_and_their_checks_accept_every_host_that_go_accepts() {
 fn allowed_host_names_match_exactly_as_in_go() {
     let generator = need!(interop::build_go_binary("chaincheck"));
     let output = Command::new(generator).arg("hosts").output().unwrap();
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     for (san, go) in verdicts(str::from_utf8(&output.stdout).unwrap()) {
         let names = vec![dns(san), ip("127.0.0.1")];
         let leaf = ca.issue("peer", |params| params.subject_alt_names = names);
@@ -66,14 +68,16 @@ fn allowed_host_names_match_exactly_as_in_go() {
 
 #[tokio::test]
 async fn peers_accept_each_other_by_an_absolute_allowed_host_name() {
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     let names = vec![dns("a.corp.test.")];
     let leaf = ca.issue("peer", |params| params.subject_alt_names = names);
     let files = TlsFiles {
         allowed_hostname: vec!["a.corp.test.".to_owned()],
         ..dir.trusting("peer", &leaf, &ca)
     };
-    let (listener, dialer) = (server(&files), client(&files));
+    let listener = server(&files);
+    let dialer = client(&files);
     let connect = |host| handshake_with_host(&listener, &dialer, host);
     assert_eq!(connect("a.corp.test.").await.identity().common_name, "peer");
     assert_eq!(
@@ -84,7 +88,8 @@ async fn peers_accept_each_other_by_an_absolute_allowed_host_name() {
 
 #[tokio::test]
 async fn an_address_with_a_final_dot_matches_an_ip_san() {
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     let files = dir.pair("server", &ca.server());
     let client = anonymous_client(&dir, &ca);
     let outcome = handshake_with_host(&server(&files), &client, "127.0.0.1.").await;

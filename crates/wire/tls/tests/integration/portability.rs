@@ -25,7 +25,8 @@ async fn assert_accepted(ca: &Ca, leaf: &Leaf, user: &str, reason: &str) {
 async fn ml_dsa_keys_work_in_leaves_and_cas() {
     for algorithm in [&PKCS_ML_DSA_44, &PKCS_ML_DSA_65, &PKCS_ML_DSA_87] {
         let key = || KeyPair::generate_for(algorithm).unwrap();
-        let (classic, ca) = (Ca::new("classic"), Ca::with_key("ca", key()));
+        let classic = Ca::new("classic");
+        let ca = Ca::with_key("ca", key());
         for issuer in [&classic, &ca] {
             let leaf = issuer.issue_for(&key(), "alice", for_loopback);
             assert_accepted(issuer, &leaf, "alice", "it has an ML-DSA key").await;
@@ -33,7 +34,8 @@ async fn ml_dsa_keys_work_in_leaves_and_cas() {
         let leaf = ca.issue("bob", for_loopback);
         assert_accepted(&ca, &leaf, "bob", "it has an ML-DSA signature").await;
 
-        let (dir, namesake) = (Dir::new(), Ca::with_key("ca", key()));
+        let dir = Dir::new();
+        let namesake = Ca::with_key("ca", key());
         let mut files = dir.trusting("server", &ca.server(), &ca);
         files.crl = dir.put("crl", ca.revoke(&[&leaf]).0);
         for (leaf, error) in [(leaf, "revoked"), (namesake.server(), "unknown authority")] {
@@ -46,7 +48,8 @@ async fn ml_dsa_keys_work_in_leaves_and_cas() {
 
 #[tokio::test]
 async fn a_negative_serial_number_works_until_it_is_revoked() {
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     let mut leaf = ca.issue_negative("alice");
     assert_accepted(&ca, &leaf, "alice", "it has a negative serial number").await;
     let client = client(&dir.trusting("client", &leaf, &ca));
@@ -63,7 +66,8 @@ async fn a_negative_serial_number_works_until_it_is_revoked() {
 
 #[tokio::test]
 async fn an_underscore_is_the_only_further_character_of_a_printable_string() {
-    let (dir, ca) = (Dir::new(), Ca::new("ca"));
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
     let issue = || ca.issue("a_b", for_loopback);
     let utf8 = Chain::from_file(&dir.pair("utf8", &issue()).cert).unwrap();
     assert_eq!(utf8.rejected_by_etcd(), None);

@@ -17,7 +17,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (dir, ca) = (Dir::new(), Ca::new("ca"));
+        let dir = Dir::new();
+        let ca = Ca::new("ca");
         let leaves = ["alice", "bob", "carol"].map(|name| (name, ca.issue(name, |_| {})));
         Self {
             files: TlsFiles {
@@ -65,7 +66,8 @@ fn prefixed(prefix: &str, text: &str) -> String {
 #[tokio::test]
 async fn an_unrecognized_pem_list_makes_its_file_malformed() {
     let fixture = Fixture::new();
-    let (first, (der, pem)) = (&fixture.first.1, &fixture.second);
+    let first = &fixture.first.1;
+    let (der, pem) = &fixture.second;
     let content = pem.lines().filter(|line| !line.starts_with('-'));
     let content = content.collect::<Vec<_>>().join("\n") + "\n";
     for damaged in [
@@ -101,9 +103,13 @@ async fn an_unrecognized_pem_list_makes_its_file_malformed() {
 #[tokio::test]
 async fn zeroed_or_binary_parts_make_a_file_malformed() {
     let fixture = Fixture::new();
-    let ((der, pem), (bob_der, bob_pem)) = (&fixture.first, &fixture.second);
-    let (marked, unmarked) = (utf16(&format!("\u{feff}{pem}")), utf16(bob_pem));
-    let (pem, bob_pem, zeros) = (pem.as_bytes(), bob_pem.as_bytes(), &[0; 300][..]);
+    let (der, pem) = &fixture.first;
+    let (bob_der, bob_pem) = &fixture.second;
+    let marked = utf16(&format!("\u{feff}{pem}"));
+    let unmarked = utf16(bob_pem);
+    let pem = pem.as_bytes();
+    let bob_pem = bob_pem.as_bytes();
+    let zeros = &[0; 300][..];
     let cases: [(&str, &[&[u8]]); 15] = [
         ("empty", &[]),
         ("zeros", &[zeros]),
@@ -130,7 +136,8 @@ async fn zeroed_or_binary_parts_make_a_file_malformed() {
 #[tokio::test]
 async fn no_zeroed_range_of_a_list_admits_its_client() {
     let fixture = Fixture::new();
-    let (first, second) = (&fixture.first.0, &fixture.second.0);
+    let first = &fixture.first.0;
+    let second = &fixture.second.0;
     for start in 0..second.len() {
         let mut damaged = second.clone();
         damaged[start..second.len().min(start + 32)].fill(0);
@@ -143,7 +150,8 @@ async fn no_zeroed_range_of_a_list_admits_its_client() {
 #[tokio::test]
 async fn notes_and_other_blocks_may_surround_the_lists() {
     let fixture = Fixture::new();
-    let ((der, pem), (bob_der, bob_pem)) = (&fixture.first, &fixture.second);
+    let (der, pem) = &fixture.first;
+    let (bob_der, bob_pem) = &fixture.second;
     let carol = fixture.ca.revoke(&[&fixture.ca.issue("carol", |_| {})]).1;
     let notes = format!(
         "Certificate Revocation List (CRL):\n  X509v3 CRL Number:\n    7\n-----\nZ\u{fc}rich {}\n\

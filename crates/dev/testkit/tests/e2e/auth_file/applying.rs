@@ -30,7 +30,8 @@ fn start(binary: PathBuf, files: &Files) -> Server {
 
 #[test]
 fn apply_writes_only_differences_and_removes_only_on_request() {
-    let (ann, bob) = (Files::with_user("ann"), Files::with_user("bob"));
+    let ann = Files::with_user("ann");
+    let bob = Files::with_user("bob");
     let server = start(own::etcd(), &ann);
     let before = status(&server);
     assert_eq!(apply(&server, &ann, &["--prune"]), "No changes\n");

@@ -222,7 +222,8 @@ async fn a_damaged_password_file_lets_nobody_in_and_changes_no_stored_user() {
     assert_refused(&server, "kept", "").await;
     for prefix in ["seeded", "applied"] {
         for (n, content) in damaged.iter().enumerate() {
-            let (name, line) = (format!("{prefix}{n}"), content.trim_end());
+            let name = format!("{prefix}{n}");
+            let line = content.trim_end();
             retry(&server, &[ROOT, "user", "get", &name]);
             for password in ["", "\0", line, line.trim_matches('\0')] {
                 assert_refused(&server, &name, password).await;

@@ -72,7 +72,8 @@ fn assert_closed(server: &Server) {
 
 #[test]
 fn only_liveness_probes_pass_while_the_leader_seeds() {
-    let (files, port) = (Files::with_user("ann"), Port::reserve());
+    let files = Files::with_user("ann");
+    let port = Port::reserve();
     let metrics = format!("127.0.0.1:{}", port.number());
     let listen = format!("--listen-metrics-urls=http://{metrics}");
     let mut server = spawn(&[&files.flag(), &listen, "--enable-console", STALL]);
@@ -88,7 +89,8 @@ fn only_liveness_probes_pass_while_the_leader_seeds() {
 
 #[test]
 fn a_member_without_a_leader_serves_only_once_it_is_seeded() {
-    let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
+    let files = Files::with_user("ann");
+    let mut site = Site::new(3, "http");
     let hasty = "--election-timeout=100";
     let mut first = spawn_member(
         &mut site,
@@ -113,7 +115,8 @@ fn a_member_without_a_leader_serves_only_once_it_is_seeded() {
 
 #[test]
 fn a_member_that_has_waited_seeds_what_its_files_hold_by_then() {
-    let (files, mut site) = (Files::with_user("ann"), Site::new(2, "http"));
+    let files = Files::with_user("ann");
+    let mut site = Site::new(2, "http");
     files.write("other", "outdated");
     let mut first = spawn_member(&mut site, 0, &[&files.flag()]);
     first.wait_for_log("serving peer traffic");
@@ -128,7 +131,8 @@ fn a_member_that_has_waited_seeds_what_its_files_hold_by_then() {
 
 #[test]
 fn a_crash_after_any_step_ends_with_one_whole_file() {
-    let (old, new) = (Files::with_user("ann"), Files::with_user("bob"));
+    let old = Files::with_user("ann");
+    let new = Files::with_user("bob");
     for step in [
         "starting local member",
         "added a user",
@@ -151,7 +155,8 @@ fn a_crash_after_any_step_ends_with_one_whole_file() {
 
 #[test]
 fn another_leader_replaces_a_partial_seed_with_its_own_file() {
-    let (names, mut site) = (["ann", "bob", "cat"], Site::new(3, "http"));
+    let names = ["ann", "bob", "cat"];
+    let mut site = Site::new(3, "http");
     let files = names.map(Files::with_user);
     let mut servers = [0, 1, 2].map(|at| spawn_member(&mut site, at, &[&files[at].flag(), STALL]));
     let log = servers[0].wait_for_log(ROLES_EXIST);
@@ -172,7 +177,8 @@ fn another_leader_replaces_a_partial_seed_with_its_own_file() {
 
 #[test]
 fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_and_a_password_are_lost() {
-    let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
+    let files = Files::with_user("ann");
+    let mut site = Site::new(3, "http");
     let mut servers =
         [0, 1, 2].map(|at| spawn_member(&mut site, at, &[&files.flag(), "--auto-join"]));
     for server in &mut servers {
@@ -188,7 +194,8 @@ fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_and_a_password_ar
 }
 
 fn seeds_beside(binary: &Path) {
-    let (files, mut site) = (Files::with_user("ann"), Site::new(3, "http"));
+    let files = Files::with_user("ann");
+    let mut site = Site::new(3, "http");
     let mut servers = Vec::from([0, 1].map(|at| site.spawn_as(binary, at, &[])));
     retry(&servers[0], &["get", "k"]);
     servers.push(spawn_member(&mut site, 2, &[&files.flag()]));
@@ -200,8 +207,10 @@ fn seeds_beside(binary: &Path) {
 
 #[test]
 fn a_half_seeded_cluster_that_was_put_to_use_waits_for_the_operator() {
-    let (files, mut site) = (Files::with_user("ann"), Site::new(2, "http"));
-    let (flag, alone) = (files.flag(), site.list(1));
+    let files = Files::with_user("ann");
+    let mut site = Site::new(2, "http");
+    let flag = files.flag();
+    let alone = site.list(1);
     let mut open = spawn_member(&mut site, 0, &["--auto-join", &alone, &flag, STALL]);
     open.wait_for_log(ROLES_EXIST);
     open.remove_arg(STALL);
@@ -230,7 +239,8 @@ fn an_initial_member_seeds_although_the_leader_is_etcd() {
 
 #[test]
 fn the_flag_changes_no_cluster_that_has_served_even_without_writes() {
-    let (files, mut site) = (Files::with_user("ann"), Site::new(2, "http"));
+    let files = Files::with_user("ann");
+    let mut site = Site::new(2, "http");
     let alone = site.list(1);
     let mut old = spawn_member(&mut site, 0, &["--auto-join", &alone]);
     let before = status(&old);
@@ -252,7 +262,8 @@ fn a_restored_cluster_is_not_seeded() {
         let mut server = spawn(&[arg]);
         server.wait_ready().unwrap();
         retry(&server, &command);
-        let (before, snapshot) = (status(&server), format!("{}.db", files.path()));
+        let before = status(&server);
+        let snapshot = format!("{}.db", files.path());
         retry(&server, &["snapshot", "save", &snapshot]);
         wipe(&mut server);
         let dir = format!("--data-dir={}", server.data_dir().display());
@@ -266,7 +277,8 @@ fn a_restored_cluster_is_not_seeded() {
 
 #[test]
 fn the_first_backup_holds_the_complete_setup() {
-    let (files, store) = (Files::with_user("ann"), tempfile::tempdir().unwrap());
+    let files = Files::with_user("ann");
+    let store = tempfile::tempdir().unwrap();
     let url = format!("file://{}", store.path().display());
     // Slower hashes give a backup the time to begin during the setup.
     let mut server = spawn(&[&files.flag(), "--backup-url", &url, "--bcrypt-cost=12"]);

@@ -97,10 +97,12 @@ fn backups_prevent_an_empty_cluster_and_the_logged_command_restores_them() {
 #[test]
 fn a_waiting_member_awaits_the_wal_of_a_restore_that_writes_the_database_first() {
     let mut site = Site::new(1, "http");
-    let (list, url) = (site.list(1), site.urls[0].clone());
+    let list = site.list(1);
+    let url = site.urls[0].clone();
     let mut server = site.spawn(0, &[]);
     retry(&server, &["put", "k", "v"]);
-    let (snapshot, restored) = (server.home().join("saved"), server.home().join("restored"));
+    let snapshot = server.home().join("saved");
+    let restored = server.home().join("restored");
     retry(&server, &["snapshot", "save", snapshot.to_str().unwrap()]);
     let restore = std::process::Command::new(own::etcdutl())
         .args(["snapshot", "restore", "--name=m0", list.as_str()])
@@ -115,7 +117,8 @@ fn a_waiting_member_awaits_the_wal_of_a_restore_that_writes_the_database_first()
     server.respawn();
     log_line(&server, &[WAITING, "m0 does not form"]);
 
-    let (from, to) = (restored.join("member"), server.data_dir().join("member"));
+    let from = restored.join("member");
+    let to = server.data_dir().join("member");
     std::fs::create_dir_all(&to).unwrap();
     std::fs::rename(from.join("snap"), to.join("snap")).unwrap();
     log_line(
@@ -155,7 +158,8 @@ fn an_empty_member_waits_while_its_peers_are_in_different_clusters() {
 #[test]
 fn a_member_joins_only_with_a_trusted_peer_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let (ca, foreign) = (Ca::new("ca"), Ca::new("foreign"));
+    let ca = Ca::new("ca");
+    let foreign = Ca::new("foreign");
     let trust = format!("--peer-trusted-ca-file={}", ca.write(dir.path(), "ca.crt"));
     let [cert, key] = ca.issue(dir.path(), "first", "peer").server_flags("peer-");
     let mut site = Site::new(2, "https");
@@ -220,7 +224,8 @@ fn a_name_can_be_corrected_until_a_member_has_run_in_the_directory() {
 #[test]
 fn an_unmounted_backup_volume_prevents_forming_and_a_missing_directory_does_not() {
     let volume = testkit::need!(testkit::inject::tmpfs::Tmpfs::mount(16));
-    let (root, fstab) = (volume.path().display(), volume.path().join("fstab"));
+    let root = volume.path().display();
+    let fstab = volume.path().join("fstab");
     let harmless = format!(
         "a / ext4 rw\nb {root}/ tmpfs rw\n#c {root}/nfs nfs rw\nd {root}/nfs nfs rw,noauto\ne {root}/n nfs rw\n"
     );

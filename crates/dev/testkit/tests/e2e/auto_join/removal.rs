@@ -25,10 +25,8 @@ fn a_removed_member_idles_and_its_next_start_sets_its_data_aside_and_joins() {
     log_line(&servers[2], &["stays idle"]);
     assert_alive_and_unready(&servers[2]);
     assert_eq!(members(&servers[0]).len(), 2);
-    let (data, home) = (
-        servers[2].data_dir().to_owned(),
-        servers[2].home().to_owned(),
-    );
+    let data = servers[2].data_dir().to_owned();
+    let home = servers[2].home().to_owned();
     assert!(data.join("member/snap/db").exists());
 
     // It knows of its removal without a peer, and keeps its data until it can join.
@@ -134,7 +132,8 @@ fn linked_directories_stay_in_place_and_a_restore_accepts_what_was_set_aside() {
     );
     assert!(disks.path().join(format!("log-disk/removed-{id}")).exists());
 
-    let (url, snapshot) = (&site.urls[2], path("snapshot"));
+    let url = &site.urls[2];
+    let snapshot = path("snapshot");
     let identity = [
         format!("--initial-cluster=m2={url}"),
         format!("--initial-advertise-peer-urls={url}"),

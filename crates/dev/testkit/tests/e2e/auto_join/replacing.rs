@@ -53,7 +53,8 @@ fn one_of_two_voters_returns_under_its_old_id() {
 
 #[test]
 fn only_a_member_with_the_flag_accepts_a_join_even_under_an_etcd_leader() {
-    let (etcd, mut site) = (need!(interop::etcd(Version::V37)), Site::new(3, "http"));
+    let etcd = need!(interop::etcd(Version::V37));
+    let mut site = Site::new(3, "http");
     let mut servers: Vec<Server> = (0..3).map(|at| site.spawn_as(&etcd, at, &[])).collect();
     retry(&servers[0], &["put", "k", "v"]);
     let before = members(&servers[0]);
@@ -229,10 +230,8 @@ fn a_request_evicts_no_member_that_responds_or_is_merely_down() {
 #[test]
 fn the_volume_of_another_member_is_rejected_with_or_without_the_marker() {
     let mut servers = form(2, &[]);
-    let (own, other) = (
-        servers[0].data_dir().to_owned(),
-        servers[1].data_dir().to_owned(),
-    );
+    let own = servers[0].data_dir().to_owned();
+    let other = servers[1].data_dir().to_owned();
     servers[1].stop();
     wipe(&mut servers[0]);
     testkit::files::copy_dir(&other, &own);
@@ -273,10 +272,8 @@ fn a_member_on_an_old_copy_of_its_volume_catches_up_without_voting() {
     let before = members(&servers[0]);
     // Only a leader that outlasts the restarts remembers what the member had acknowledged.
     eventually("a leader reveals the old copy", || {
-        let (copy, dir) = (
-            tempfile::tempdir().unwrap(),
-            servers[2].data_dir().to_owned(),
-        );
+        let copy = tempfile::tempdir().unwrap();
+        let dir = servers[2].data_dir().to_owned();
         servers[2].stop();
         testkit::files::copy_dir(&dir, &copy.path().join("data"));
         servers[2].respawn();
@@ -309,10 +306,8 @@ fn roll_back_to_sole_voter(count: usize) {
     let mut servers = vec![site.spawn(0, &[&alone])];
     retry(&servers[0], &["put", "k", "v"]);
     servers[0].stop();
-    let (copy, dir) = (
-        tempfile::tempdir().unwrap(),
-        servers[0].data_dir().to_owned(),
-    );
+    let copy = tempfile::tempdir().unwrap();
+    let dir = servers[0].data_dir().to_owned();
     testkit::files::copy_dir(&dir, &copy.path().join("data"));
     servers[0].remove_arg(&alone);
     servers[0].respawn();

@@ -26,7 +26,8 @@ fn readers_follow_linked_directories_and_reject_broken_links() {
     let manifest = backup.files("/manifests/").remove(0);
     // These are the group, the directory of all manifests, and the history.
     for (level, dir) in manifest.ancestors().skip(1).take(3).enumerate() {
-        let (away, target) = (backup.path("away"), backup.path(&level.to_string()));
+        let away = backup.path("away");
+        let target = backup.path(&level.to_string());
         fs::rename(dir, &away).unwrap();
         symlink(&target, dir).unwrap();
         backup.fails("restore", &OUTPUT, "is a broken link");

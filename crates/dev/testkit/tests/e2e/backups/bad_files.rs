@@ -21,8 +21,10 @@ fn snapshot() -> Vec<u8> {
 
 #[test]
 fn compressed_truncated_and_empty_snapshots_are_named() {
-    let (scratch, intact) = (Backup::directory(), snapshot());
-    let (etcdutl, file) = (scratch.etcdutl(), scratch.path("s.db"));
+    let scratch = Backup::directory();
+    let intact = snapshot();
+    let etcdutl = scratch.etcdutl();
+    let file = scratch.path("s.db");
     let gzipped = Etcdctl::offline("gzip").run_with_input(["-c"], &intact[..20_000]);
     let zstd = [&b"\x28\xb5\x2f\xfd"[..], &intact].concat();
     let files: [(&[u8], &str); 8] = [
@@ -57,8 +59,10 @@ fn compressed_truncated_and_empty_snapshots_are_named() {
 
 #[test]
 fn snapshot_status_verifies_the_checksum_if_there_is_one() {
-    let (scratch, mut content) = (Backup::directory(), snapshot());
-    let (etcdutl, file) = (scratch.etcdutl(), scratch.path("s.db"));
+    let scratch = Backup::directory();
+    let mut content = snapshot();
+    let etcdutl = scratch.etcdutl();
+    let file = scratch.path("s.db");
     let status = ["snapshot", "status", "s.db"];
     std::fs::write(&file, &content).unwrap();
     let intact = etcdutl.run(status);

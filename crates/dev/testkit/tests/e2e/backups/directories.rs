@@ -178,7 +178,8 @@ fn follow_logged_restore(scratch: &Backup, mut server: Server) {
         .lines()
         .find(|line| line.contains("etcdutl backup restore"));
     let line: Value = serde_json::from_str(line.unwrap()).unwrap();
-    let (dir, command) = (scratch.path(""), line["restore"].as_str().unwrap());
+    let dir = scratch.path("");
+    let command = line["restore"].as_str().unwrap();
     shell(&format!("cd '{}' && {command}", dir.display()), &server);
     server.wait_ready().unwrap();
     assert_eq!(value(&server, "k"), "v");

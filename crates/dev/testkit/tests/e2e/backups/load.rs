@@ -9,10 +9,8 @@ use super::{Backup, back_up};
 
 /// Runs the load with leader changes, kills and an outage, which `set_away` starts and ends.
 async fn restores_match_the_history(backup: &Backup, mut set_away: impl FnMut(bool)) {
-    let (etcd, etcdutl) = (
-        need!(interop::etcd(Version::V37)),
-        need!(interop::etcdutl(Version::V37)),
-    );
+    let etcd = need!(interop::etcd(Version::V37));
+    let etcdutl = need!(interop::etcdutl(Version::V37));
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     let restart_all = |cluster: &mut Cluster| {
         cluster.servers.iter_mut().for_each(testkit::Server::kill);
@@ -66,10 +64,8 @@ async fn restores_match_the_history(backup: &Backup, mut set_away: impl FnMut(bo
     let revisions = spans.flat_map(|span| {
         span["first_revision"].as_i64().unwrap()..=span["last_revision"].as_i64().unwrap()
     });
-    let (revisions, mut rng) = (
-        revisions.collect::<Vec<i64>>(),
-        primitives::Rng::new(last as u64),
-    );
+    let revisions = revisions.collect::<Vec<i64>>();
+    let mut rng = primitives::Rng::new(last as u64);
     for revision in [
         rng.pick(&revisions),
         rng.pick(&revisions),
@@ -86,7 +82,8 @@ async fn restores_match_the_history(backup: &Backup, mut set_away: impl FnMut(bo
 #[tokio::test(flavor = "multi_thread")]
 async fn in_a_directory() {
     let backup = Backup::directory();
-    let (here, away) = (backup.path("backups"), backup.path("away"));
+    let here = backup.path("backups");
+    let away = backup.path("away");
     // A link and a file replace each other atomically.
     let set_away = |is_away| {
         let next = backup.path("next");

@@ -107,7 +107,8 @@ impl Backup {
 
     /// Returns the files of a `file://` backup whose paths contain `part`, sorted.
     fn files(&self, part: &str) -> Vec<PathBuf> {
-        let (mut dirs, mut files) = (vec![self.path("backups")], Vec::new());
+        let mut dirs = vec![self.path("backups")];
+        let mut files = Vec::new();
         while let Some(dir) = dirs.pop() {
             for path in std::fs::read_dir(dir)
                 .unwrap()

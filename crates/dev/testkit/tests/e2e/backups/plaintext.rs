@@ -69,7 +69,8 @@ fn a_member_that_has_lost_its_marker_finds_the_encryption_in_the_store() {
 
 #[test]
 fn a_damaged_marker_stops_backups_unless_the_store_shows_that_they_were_plaintext() {
-    let (old, new) = (Backup::directory(), empty_store());
+    let old = Backup::directory();
+    let new = empty_store();
     let mut server = old.member().arg(RECIPIENT).start().unwrap();
     back_up(&server, &[]);
     server.stop();
@@ -89,7 +90,8 @@ fn a_damaged_marker_stops_backups_unless_the_store_shows_that_they_were_plaintex
 
 #[test]
 fn a_new_writer_does_not_resume_an_older_plaintext_end() {
-    let (plain, encrypted) = (Backup::directory(), empty_store());
+    let plain = Backup::directory();
+    let encrypted = empty_store();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     let [keyless, keyed, _] = &mut cluster.servers[..] else {
         unreachable!()
@@ -115,7 +117,8 @@ fn a_new_writer_does_not_resume_an_older_plaintext_end() {
 
 #[test]
 fn a_restore_to_a_moment_before_the_encryption_does_not_turn_it_off() {
-    let (old, new) = (Backup::directory(), empty_store());
+    let old = Backup::directory();
+    let new = empty_store();
     let mut server = old.member().start().unwrap();
     ctl(&server).ok(&["put", "k", "public"]);
     back_up(&server, &[]);

@@ -61,11 +61,10 @@ fn replace_dir(from: &Path, to: &Path) {
 fn reset(server: &mut Server, damage: Option<Damage>) {
     server.kill();
     replace_dir(&server.home().join("new"), server.data_dir());
-    let (member, old) = (
-        server.data_dir().join("member"),
-        server.home().join("old/member"),
-    );
-    let (log, database) = (member.join("wal"), member.join("snap/db"));
+    let member = server.data_dir().join("member");
+    let old = server.home().join("old/member");
+    let log = member.join("wal");
+    let database = member.join("snap/db");
     match damage {
         None => {}
         Some(Damage::TornLog) => tear(&files::last_wal(server.data_dir())),

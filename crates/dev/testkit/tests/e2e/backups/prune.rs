@@ -51,7 +51,8 @@ fn deletes_only_what_has_ended(backup: &Backup) {
     assert_eq!(write(&new, "newer"), live);
     assert_eq!(each(backup, "list", &[], "id"), [live]);
     assert!(!backup.path("backups").join(ended).exists());
-    let (etcdutl, etcd) = (testkit::own::etcdutl(), testkit::own::etcd());
+    let etcdutl = testkit::own::etcdutl();
+    let etcd = testkit::own::etcd();
     assert_eq!(value(&backup.serve(&[], &etcdutl, &etcd), "k"), "newer");
 }
 

@@ -83,7 +83,8 @@ fn move_files(from: &Path, to: &Path) {
 /// Fills the directory `data`, as if the second member had set its data aside as `old` and then
 /// joined the first. `wal` is the separate WAL directory, and the place to which it was moved.
 fn rejoin(scratch: &Backup, servers: &[Server], old: &str, wal: Option<(&str, &str)>) {
-    let (member, old) = (scratch.path("data/member"), scratch.path(old));
+    let member = scratch.path("data/member");
+    let old = scratch.path(old);
     if old.starts_with(&member) {
         fs::create_dir(scratch.path("data")).unwrap();
         for (link, volume) in [("data/member", "one"), ("log", "two")] {
@@ -145,7 +146,8 @@ fn the_logged_command_recovers_members_that_wait_after_a_fork() {
 #[test]
 fn the_printed_commands_bring_back_data_that_was_set_aside() {
     let cluster = fork(&Backup::directory());
-    let (beside, inside) = ("data/member.removed-a1", "data/member/removed-a1");
+    let beside = "data/member.removed-a1";
+    let inside = "data/member/removed-a1";
     let numbered = "data/member.removed-a1-2";
     for (old, wal, flags) in [
         (beside, None, ""),

@@ -120,7 +120,8 @@ fn a_member_that_fails_to_start_does_not_cost_the_quorum_again() {
     cluster.servers[1].kill();
     let survivor = &mut cluster.servers[0];
     // A directory next to the link would be on another volume.
-    let (dir, volume) = (survivor.data_dir(), survivor.home().join("volume"));
+    let dir = survivor.data_dir();
+    let volume = survivor.home().join("volume");
     std::fs::rename(dir, &volume).unwrap();
     std::os::unix::fs::symlink(&volume, dir).unwrap();
     let mut plan = plan(&backup, &[text(dir)]);
@@ -403,7 +404,8 @@ fn a_newer_history_counts_as_lost_and_can_be_chosen() {
     assert_eq!([&alone["method"], &alone["lost"]], ["restart", "nothing"]);
 
     // Each copy of the directory starts a history that descends from the last.
-    let (mut from, mut newest) = (server.data_dir().to_path_buf(), String::new());
+    let mut from = server.data_dir().to_path_buf();
+    let mut newest = String::new();
     for name in ["child", "grandchild"] {
         files::copy_dir(&from, &backup.path(name));
         from = backup.path(name);

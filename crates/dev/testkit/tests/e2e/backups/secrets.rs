@@ -20,17 +20,16 @@ fn set(env: &mut Vec<(String, String)>, pairs: &[(&str, &str)]) {
 
 #[test]
 fn the_server_encrypts_with_a_public_key_and_age_opens_the_files() {
-    let (age, keygen) = (
-        need!(s3::tool("age", "age")),
-        need!(s3::tool("age", "age-keygen")),
-    );
+    let age = need!(s3::tool("age", "age"));
+    let keygen = need!(s3::tool("age", "age-keygen"));
     let backup = Backup::directory();
     let path = |name| backup.path(name).display().to_string();
     let generate = |name, flags: &[&str]| {
         Etcdctl::offline(&keygen).ok(&[flags, &["-o", &path(name)]].concat());
         Etcdctl::offline(&keygen).ok(&["-y", &path(name)])
     };
-    let (first, second) = (generate("first.key", &[]), generate("second.key", &["-pq"]));
+    let first = generate("first.key", &[]);
+    let second = generate("second.key", &["-pq"]);
     let flag = format!("--backup-encryption-recipient={}", path("recipients"));
     let mut server = backup.member().arg(flag).start().unwrap();
     // A missing or empty key file stops the backups, not the member, and nothing is stored in the
@@ -165,7 +164,8 @@ fn keys_are_rotated_without_a_restart_and_old_backups_are_pruned() {
 /// Starts a server that reports each request, and echoes it in an error or never responds.
 fn mock(responds: bool) -> (u16, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, (sender, requests)) = (listener.local_addr().unwrap().port(), channel());
+    let port = listener.local_addr().unwrap().port();
+    let (sender, requests) = channel();
     std::thread::spawn(move || {
         let mut open = Vec::new();
         for mut stream in listener.incoming().flatten() {
@@ -250,10 +250,8 @@ pub(super) fn serve(respond: impl Fn(&str) -> String + Send + 'static) -> u16 {
 #[test]
 fn malformed_s3_settings_are_errors() {
     let (port, requests) = mock(true);
-    let (good, bad) = (
-        format!("http://127.0.0.1:{port}"),
-        format!("http://127.0.0.1:{port}/a b"),
-    );
+    let good = format!("http://127.0.0.1:{port}");
+    let bad = format!("http://127.0.0.1:{port}/a b");
     let fails = |query: &str, variables: &[(&str, &str)], part: &str| {
         let mut backup = Backup::bucket(s3::environment(port));
         std::fs::write(backup.path("token"), "token\n").unwrap();
@@ -289,7 +287,8 @@ fn malformed_s3_settings_are_errors() {
 #[test]
 fn container_credentials_never_fall_back_to_the_role_of_the_machine() {
     // The first mock is both the endpoint and the machine's metadata service.
-    let ((port, machine), (container_port, container)) = (mock(true), mock(true));
+    let (port, machine) = mock(true);
+    let (container_port, container) = mock(true);
     let mut backup = Backup::bucket(s3::environment(port));
     backup.url.push_str("?credentials=instance");
     let uri = format!("http://127.0.0.1:{container_port}/key");

@@ -34,11 +34,13 @@ impl Gateway {
     /// Serves on a free port until the runtime ends.
     async fn start(self, tls: Option<tls::ServerTls>) -> (Arc<Self>, u16) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (gateway, port) = (Arc::new(self), listener.local_addr().unwrap().port());
+        let gateway = Arc::new(self);
+        let port = listener.local_addr().unwrap().port();
         let this = Arc::clone(&gateway);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (this, tls) = (Arc::clone(&this), tls.clone());
+                let this = Arc::clone(&this);
+                let tls = tls.clone();
                 tokio::spawn(async move {
                     let addrs = tls::ConnAddrs::of(&stream);
                     let Some(tls) = tls else {
@@ -184,7 +186,8 @@ async fn a_self_signed_certificate_in_the_bundle_is_trusted_also_through_a_proxy
             ..tls::TlsFiles::default()
         }
     };
-    let (files, other) = (self_signed("s3"), self_signed("other"));
+    let files = self_signed("s3");
+    let other = self_signed("other");
     let options = tls::ServerOptions::client();
     let server_tls = tls::ServerTls::new(&files, &tls::Protocol::default(), options).unwrap();
     let (_, port) = Gateway::default().start(Some(server_tls)).await;
@@ -216,7 +219,8 @@ async fn a_self_signed_certificate_in_the_bundle_is_trusted_also_through_a_proxy
 
 /// Delays each response to the writer by `seconds`, and waits until another member has taken over.
 async fn is_left_to_another_member(seconds: u64) {
-    let (objects, mut gateways) = (Arc::default(), Vec::new());
+    let objects = Arc::default();
+    let mut gateways = Vec::new();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     for server in &mut cluster.servers {
         let gateway = Gateway {

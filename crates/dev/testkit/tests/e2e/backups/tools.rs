@@ -27,10 +27,8 @@ fn observe(server: &Server) -> [String; 3] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_serves_a_moment_from_the_middle_of_an_increment() {
-    let (etcd, etcdutl) = (
-        need!(interop::etcd(Version::V37)),
-        need!(interop::etcdutl(Version::V37)),
-    );
+    let etcd = need!(interop::etcd(Version::V37));
+    let etcdutl = need!(interop::etcdutl(Version::V37));
     let backup = Backup::directory();
     let mut server = backup
         .member()
@@ -46,7 +44,8 @@ async fn etcd_serves_a_moment_from_the_middle_of_an_increment() {
     put(&server, &["mode", "good"]);
     clients.compact(3, true).await.unwrap();
     let revision = put(&server, &["lock", "held", "--lease=77"]);
-    let (expected, hash) = (observe(&server), clients.hash_kv(0).await.unwrap());
+    let expected = observe(&server);
+    let hash = clients.hash_kv(0).await.unwrap();
     ctl(&server).ok(&["user", "delete", "alice"]);
     ctl(&server).ok(&["lease", "revoke", "77"]);
     put(&server, &["mode", "bad"]);
@@ -217,14 +216,10 @@ fn bad_backups_and_bad_requests_give_clear_errors_and_no_result() {
     fails(&["--to-time=noon"], "is not a time");
     fails(&["--history=0000000000000001"], "there is no history");
 
-    let (piece, manifest) = (
-        backup.files("/data/").pop().unwrap(),
-        backup.files("/manifests/").pop().unwrap(),
-    );
-    let (bytes, json) = (
-        std::fs::read(&piece).unwrap(),
-        std::fs::read_to_string(&manifest).unwrap(),
-    );
+    let piece = backup.files("/data/").pop().unwrap();
+    let manifest = backup.files("/manifests/").pop().unwrap();
+    let bytes = std::fs::read(&piece).unwrap();
+    let json = std::fs::read_to_string(&manifest).unwrap();
     for (content, part) in [
         (bytes[..9].to_vec(), "truncated"),
         (vec![0; bytes.len()], "checksum mismatch"),

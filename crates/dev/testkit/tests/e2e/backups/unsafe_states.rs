@@ -64,7 +64,8 @@ fn no_member_recreates_an_unmounted_directory() {
         let knows = || marker().ok().filter(|text| text.contains(r#""stored":["#));
         wait::until(wait::TIMEOUT, knows).unwrap();
     }
-    let (dir, away) = (backup.path("backups"), backup.path("away"));
+    let dir = backup.path("backups");
+    let away = backup.path("away");
     std::fs::rename(&dir, &away).unwrap();
     // The cluster is idle, and each member gets its turn.
     for server in &cluster.servers {
@@ -249,7 +250,8 @@ fn a_member_without_a_recipient_never_takes_over_encrypted_backups() {
 
 #[test]
 fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
-    let (old, new) = (Backup::directory(), Backup::directory());
+    let old = Backup::directory();
+    let new = Backup::directory();
     let restart = |server: &mut Server, backup: &Backup, flags: &[&str]| {
         backup.flags().iter().for_each(|flag| server.add_arg(flag));
         server.remove_arg(RECIPIENT);
@@ -283,7 +285,8 @@ fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
 
 #[test]
 fn a_member_that_differs_from_the_majority_writes_only_until_another_can() {
-    let (healthy, damaged) = ("healthy-value", "damaged-value");
+    let healthy = "healthy-value";
+    let damaged = "damaged-value";
     let backup = Backup::directory();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     let [minority, other, _] = &mut cluster.servers[..] else {

@@ -20,7 +20,8 @@ fn scenario() -> Result<Command, Skip> {
     let source = cache::workspace().join("interop/java");
     let read = |file: &str| std::fs::read(source.join(file)).expect("a file of the repository");
     let main_file = "src/main/java/Scenario.java";
-    let (stamp, classpath) = (home.join(".stamp"), home.join("target/classpath"));
+    let stamp = home.join(".stamp");
+    let classpath = home.join("target/classpath");
     let wanted = [read("pom.xml"), read(main_file)].concat();
     if !std::fs::read(&stamp).is_ok_and(|made| made == wanted) {
         let folder = home.join(main_file);

@@ -42,7 +42,8 @@ async fn login(clients: &Clients, name: &str, password: &str) -> Result<String, 
 }
 
 async fn grant_role(clients: &mut Clients, user: &str, role: &str) -> Result<(), Status> {
-    let (user, role) = (user.into(), role.into());
+    let user = user.into();
+    let role = role.into();
     let request = pb::AuthUserGrantRoleRequest { user, role };
     clients.auth.user_grant_role(request).await.map(drop)
 }
@@ -189,7 +190,8 @@ async fn writes_survive_concurrent_permission_changes() {
                 (number, done)
             });
         }
-        let (mut changer, stop) = (root.clone(), Arc::new(AtomicBool::new(false)));
+        let mut changer = root.clone();
+        let stop = Arc::new(AtomicBool::new(false));
         let should_stop = Arc::clone(&stop);
         let changes = tokio::spawn(async move {
             while !should_stop.load(Ordering::Relaxed) {
@@ -239,7 +241,8 @@ async fn logins_do_not_block_writes() {
     let pending = Arc::new(AtomicUsize::new(0));
     let mut logins = tokio::task::JoinSet::new();
     for number in 0..24 {
-        let (clients, pending) = (root.clone(), Arc::clone(&pending));
+        let clients = root.clone();
+        let pending = Arc::clone(&pending);
         pending.fetch_add(1, Ordering::Relaxed);
         logins.spawn(async move {
             // Distinct passwords, so that no two checks are identical.
@@ -329,7 +332,8 @@ async fn begin_stream(server: &Server, user: &str) -> (String, Streaming<pb::Ran
 async fn start_filled(binary: &Path, tokens: &str) -> Server {
     let args = [format!("--auth-token={tokens}"), "--bcrypt-cost=4".into()];
     let server = start(binary, &args);
-    let (mut clients, value) = (Clients::new(&server.url()), "v".repeat(100_000));
+    let mut clients = Clients::new(&server.url());
+    let value = "v".repeat(100_000);
     for number in 0..80 {
         clients.put(&format!("k{number}"), &value).await.unwrap();
     }
@@ -370,7 +374,8 @@ async fn range_stream_ends_when_its_permission_is_revoked() {
     add_user(&mut root, "alice").await;
     grant_role(&mut root, "alice", "root").await.unwrap();
     let (_, stream) = begin_stream(&server, "alice").await;
-    let (name, role) = ("alice".into(), "root".into());
+    let name = "alice".into();
+    let role = "root".into();
     let request = pb::AuthUserRevokeRoleRequest { name, role };
     root.auth.user_revoke_role(request).await.unwrap();
     let result = outcome(drain(stream).await);

@@ -430,7 +430,8 @@ fn invalid_flags_match_etcd() {
             let first = plain.or(text.lines().next()).unwrap_or_default().to_owned();
             (etcdctl::code(output.status), first)
         };
-        let (ours, real) = (run(&own::etcd()), run(&real));
+        let ours = run(&own::etcd());
+        let real = run(&real);
         assert_eq!(ours.0, real.0, "{args:?}: {} | {}", ours.1, real.1);
         if !real.1.starts_with('{')
             && !real.1.starts_with("panic")

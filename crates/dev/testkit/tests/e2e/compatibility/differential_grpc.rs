@@ -51,10 +51,8 @@ fn new_seeds_in_long_mode() {
 /// The comparison detects a difference and shrinks the request list to a short reproduction.
 #[test]
 fn detects_difference_between_etcd_releases() {
-    let (new, old) = (
-        need!(interop::etcd(Version::V37)),
-        need!(interop::etcd(Version::V36)),
-    );
+    let new = need!(interop::etcd(Version::V37));
+    let old = need!(interop::etcd(Version::V36));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let found = runtime.block_on(grpc::run(&new, &old, 3, 60));
     let mismatch = found.expect("3.6 differs from 3.7");

@@ -97,7 +97,8 @@ impl Side {
 
     /// Calls Lock in the background, and returns once the waiter's key exists.
     async fn lock_later(&mut self, name: &str, lease: i64) -> Waiter {
-        let (mut locks, name_bytes) = (self.locks.clone(), bytes(name));
+        let mut locks = self.locks.clone();
+        let name_bytes = bytes(name);
         let waiter = tokio::spawn(async move {
             let name = name_bytes;
             show(locks.lock(LockRequest { name, lease }).await)
@@ -118,7 +119,8 @@ impl Side {
         value: &str,
     ) -> impl Future<Output = String> + use<> {
         let mut elections = self.elections.clone();
-        let (name, value) = (bytes(name), bytes(value));
+        let name = bytes(name);
+        let value = bytes(value);
         async move {
             let request = CampaignRequest { name, lease, value };
             show(elections.campaign(request).await)
@@ -202,7 +204,8 @@ fn assert_same(scenario: &impl AsyncFn(&mut Side)) {
     let ours = Server::fresh(own::etcd());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (ours, theirs) = runtime.block_on(async {
-        let (mut ours, mut theirs) = (Side::new(&ours), Side::new(&theirs));
+        let mut ours = Side::new(&ours);
+        let mut theirs = Side::new(&theirs);
         tokio::join!(scenario(&mut ours), scenario(&mut theirs));
         (ours.transcript, theirs.transcript)
     });
@@ -423,7 +426,8 @@ fn proclaiming_and_resigning() {
 /// the response headers until it has a first message.
 fn observe(side: &Side, name: &str) -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let (mut elections, name) = (side.elections.clone(), bytes(name));
+    let mut elections = side.elections.clone();
+    let name = bytes(name);
     tokio::spawn(async move {
         let mut stream = match elections.observe(LeaderRequest { name }).await {
             Ok(response) => response.into_inner(),

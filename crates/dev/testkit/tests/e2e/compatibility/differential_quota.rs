@@ -250,7 +250,8 @@ async fn compacted_space_is_reusable_without_defragmentation() {
 #[tokio::test]
 async fn compaction_frees_pages_where_live_and_old_records_alternate() {
     let server = Server::fresh(own::etcd());
-    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1100));
+    let mut clients = Clients::new(&server.url());
+    let value = "x".repeat(1100);
     let mut revision = 0;
     for number in 0..150 {
         for key in [&number.to_string(), "busy", "busy"] {

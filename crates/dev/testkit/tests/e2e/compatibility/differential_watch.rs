@@ -35,7 +35,8 @@ impl Puts {
     async fn send(self, clients: &Clients) {
         let mut writers = JoinSet::new();
         for first in 0..WRITERS.min(self.count) {
-            let (mut clients, value) = (clients.clone(), "v".repeat(self.bytes));
+            let mut clients = clients.clone();
+            let value = "v".repeat(self.bytes);
             writers.spawn(async move {
                 for _ in (first..self.count).step_by(WRITERS) {
                     clients.put(self.key, &value).await.unwrap();
@@ -137,7 +138,8 @@ impl Observed {
         assert_eq!(self.revisions(), etcd.revisions(), "{case}");
         let skipped = etcd.polled.iter().filter(|it| !self.polled.contains(it));
         assert_eq!(skipped.count(), 0, "{case}: resuming skips events");
-        let (ours, theirs) = (self.ends(), etcd.ends());
+        let ours = self.ends();
+        let theirs = etcd.ends();
         for (response, &(last, header)) in self.responses.iter().zip(&ours) {
             let is_as_in_etcd = theirs.contains(&(last, header));
             assert!(
@@ -150,7 +152,8 @@ impl Observed {
 
 /// Returns a watch from the start of each step of a history. The last step is too short to matter.
 fn watches(history: &[Puts], seed: u64) -> Vec<WatchCreateRequest> {
-    let (mut rng, mut start) = (Rng::new(seed), 2);
+    let mut rng = Rng::new(seed);
+    let mut start = 2;
     let mut watches = Vec::new();
     for puts in &history[..history.len() - 1] {
         let mut request = watch_prefix(WATCHED, start);
@@ -170,7 +173,8 @@ fn start_proxy(server: &Server) -> Proxy {
 async fn compare(seed: u64) {
     let real = need!(interop::etcd(Version::V37));
     let (mut server, etcd) = block_in_place(|| (Server::fresh(own::etcd()), Server::fresh(real)));
-    let (ours, mut theirs) = (Clients::new(&server.url()), Clients::new(&etcd.url()));
+    let ours = Clients::new(&server.url());
+    let mut theirs = Clients::new(&etcd.url());
     let history = history(seed);
     for puts in &history {
         tokio::join!(puts.send(&ours), puts.send(&theirs));
@@ -259,12 +263,14 @@ async fn graceful_stop_ends_no_stream_while_its_header_is_ahead_of_its_events() 
     let mut stream = open(&slow, watch_prefix(WATCHED, 2), current).await;
     server.signal(rustix::process::Signal::TERM);
     server.wait_for_log("closing etcd server");
-    let (mut resumes_after, mut received) = (current, 1);
+    let mut resumes_after = current;
+    let mut received = 1;
     let end = loop {
         match stream.next(wait::TIMEOUT).await {
             Ok(response) => {
                 let response = response.expect("the stream ends with a status");
-                (resumes_after, received) = (header(&response), last_event(&response));
+                resumes_after = header(&response);
+                received = last_event(&response);
             }
             Err(status) => break status,
         }

@@ -180,7 +180,8 @@ fn discovery_service_use_matches_etcd() {
     let etcdctl = need!(interop::etcdctl(Version::V37));
     let service = service(etcd.clone());
     let ctl = service.etcdctl(etcdctl);
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     let own_url = format!(
         "--initial-advertise-peer-urls=http://127.0.0.1:{}",
         peer.number()
@@ -358,7 +359,8 @@ fn discovery_service_with_auth_matches_etcd() {
         ctl.run(["put", &format!("/_etcd/registry/{token}/_config/size"), "1"])
             .ok();
     }
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     let base = [
         format!(
             "--initial-advertise-peer-urls=http://127.0.0.1:{}",
@@ -424,7 +426,8 @@ fn discovering(binary: &Path, at: usize, service: &Server) -> Builder {
 }
 
 fn spawn_at(builder: Builder) -> Server {
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     let urls = [&client, &peer].map(|port| format!("http://127.0.0.1:{}", port.number()));
     builder
         .arg(format!("--advertise-client-urls={}", urls[0]))
@@ -532,7 +535,8 @@ fn rejects_duplicate_member_name() {
 #[test]
 fn dns_discovery_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     let zone = zone(&[("a.test", "m1", peer.number()), ("other.test", "m2", 1)])
         .service("_etcd-server._tcp.a.test", 1, "m2.a.test")
         .service("_etcd-server-ssl._tcp.tls.test", peer.number(), "m1.a.test")
@@ -672,7 +676,8 @@ fn discovery_service_with_tls_matches_etcd() {
     put.extend(["put".to_owned(), key, "1".to_owned()]);
     ctl.run(put).ok();
 
-    let (port, peer) = (Port::reserve(), Port::reserve());
+    let port = Port::reserve();
+    let peer = Port::reserve();
     let pair = [
         format!("--discovery-cert={}", client.cert),
         format!("--discovery-key={}", client.key),
@@ -732,7 +737,8 @@ fn discovery_service_with_tls_matches_etcd() {
 #[test]
 fn initial_cluster_parsing_matches_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     let own_url = format!("http://127.0.0.1:{}", peer.number());
     let mut differences = Vec::new();
     for cluster in [
@@ -777,7 +783,8 @@ fn require_network_namespace() -> Result<(), Skip> {
 fn host_checks_match_etcd() {
     let etcd = need!(interop::etcd(Version::V37));
     need!(require_network_namespace());
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     for (wrapper, args, until) in [
         (&["prlimit", "--nofile=150"][..], vec![], "too low"),
         (

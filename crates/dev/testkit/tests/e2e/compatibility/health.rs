@@ -83,10 +83,8 @@ fn assert_same(state: impl Fn(&Path) -> Vec<String> + Sync) {
         let real = scope.spawn(|| state(&real));
         (ours.join(), real.join())
     });
-    let (ours, real) = (
-        ours.expect("the Stele run succeeds"),
-        real.expect("the etcd run succeeds"),
-    );
+    let ours = ours.expect("the Stele run succeeds");
+    let real = real.expect("the etcd run succeeds");
     let different: Vec<_> = ours.iter().zip(&real).filter(|(a, b)| a != b).collect();
     assert!(
         ours.len() == real.len() && different.is_empty(),

@@ -278,7 +278,8 @@ async fn ping_timeout_spares_a_slow_download_but_not_a_stalled_one() {
         raw.call(1, RANGE, Some(RANGE_K), true).await.unwrap();
         stream
     };
-    let (mut slow, stalled) = (download().await, download().await);
+    let mut slow = download().await;
+    let stalled = download().await;
     for _ in 0..40 {
         slow.read_exact(&mut [0; 1000]).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -291,7 +291,8 @@ async fn malformed_call_errors_match_etcd() {
             let from = response.find("status").filter(|_| compressed);
             responses.push(response[from.unwrap_or(0)..].to_owned());
         }
-        let (ours, theirs) = (&responses[0], &responses[1]);
+        let ours = &responses[0];
+        let theirs = &responses[1];
         if ours != theirs {
             different.push(format!("{name}\n  ours:   {ours}\n  theirs: {theirs}"));
         }

@@ -60,7 +60,8 @@ fn differences(ours: &[Line], real: &[Line], known: &[&str]) -> (Vec<String>, Ve
             .filter(|line| !known.iter().any(|text| message(line).contains(text)));
         wanted.map(shape).collect()
     };
-    let (ours, real) = (shapes(ours), shapes(real));
+    let ours = shapes(ours);
+    let real = shapes(real);
     let only = |a: &BTreeSet<String>, b: &BTreeSet<String>| a.difference(b).cloned().collect();
     (only(&ours, &real), only(&real, &ours))
 }
@@ -132,7 +133,8 @@ fn run(binary: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
 #[test]
 fn first_start_and_stop() {
     let real = need!(interop::etcd(Version::V37));
-    let (ours, mut real) = (run(&own::etcd(), false), run(&real, false));
+    let ours = run(&own::etcd(), false);
+    let mut real = run(&real, false);
     real.0
         .retain(|line| !STORAGE_RETRY_MESSAGES.contains(&message(line)));
     assert_same(&ours.0, &real.0, &KNOWN_DIFFERENCES);
@@ -142,7 +144,8 @@ fn first_start_and_stop() {
 #[test]
 fn restart() {
     let real = need!(interop::etcd(Version::V37));
-    let (ours, real) = (run(&own::etcd(), true), run(&real, true));
+    let ours = run(&own::etcd(), true);
+    let real = run(&real, true);
     assert_same(&ours.0, &real.0, &KNOWN_DIFFERENCES);
 }
 
@@ -246,19 +249,19 @@ fn normalize(line: &Line) -> String {
 fn slow_request_lines_match_etcd_and_add_breakdown() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let (ours, real) = (
-        slow_request_lines(&own::etcd(), &etcdctl),
-        slow_request_lines(&real, &etcdctl),
-    );
+    let ours = slow_request_lines(&own::etcd(), &etcdctl);
+    let real = slow_request_lines(&real, &etcdctl);
     let text = |lines: &[Line]| lines.iter().map(normalize).collect::<Vec<_>>();
-    let (ours_text, real_text) = (text(&ours), text(&real));
+    let ours_text = text(&ours);
+    let real_text = text(&real);
     let only = |a: &[String], b: &[String]| {
         a.iter()
             .filter(|line| !b.contains(line))
             .cloned()
             .collect::<Vec<_>>()
     };
-    let (only_ours, only_real) = (only(&ours_text, &real_text), only(&real_text, &ours_text));
+    let only_ours = only(&ours_text, &real_text);
+    let only_real = only(&real_text, &ours_text);
     assert!(
         only_ours.is_empty() && only_real.is_empty(),
         "only ours: {only_ours:#?}\nonly real: {only_real:#?}"

@@ -77,7 +77,8 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
         let labels = |family: &Family| -> BTreeSet<scrape::Labels> {
             family.labels(mask).into_iter().filter(by_etcdctl).collect()
         };
-        let (ours, real) = (labels(ours), labels(real));
+        let ours = labels(ours);
+        let real = labels(real);
         let only_ours: Vec<_> = ours.difference(&real).collect();
         let only_real: Vec<_> = real.difference(&ours).collect();
         if !only_ours.is_empty() || !only_real.is_empty() {
@@ -267,10 +268,12 @@ fn single_member_metrics_match_etcd() {
         run_workload(&server, &etcdctl);
         (before, scrape(&server.endpoint()))
     };
-    let (ours, real) = (scrape_after_work(&own::etcd()), scrape_after_work(&real));
+    let ours = scrape_after_work(&own::etcd());
+    let real = scrape_after_work(&real);
     let different = differences(&ours.1, &real.1, |_| true);
     assert!(different.is_empty(), "{different}");
-    let (ours, real) = (increases(&ours.0, &ours.1), increases(&real.0, &real.1));
+    let ours = increases(&ours.0, &ours.1);
+    let real = increases(&real.0, &real.1);
     let different: Vec<_> = ours
         .iter()
         .filter(|(name, value)| real.get(*name) != Some(value))
@@ -366,10 +369,8 @@ fn metrics_after_snapshot(binary: &Path) -> Vec<Families> {
 #[test]
 fn peer_metrics_match_etcd_and_dashboard_series_exist() {
     let real = need!(interop::etcd(Version::V37));
-    let (ours, real) = (
-        metrics_after_snapshot(&own::etcd()),
-        metrics_after_snapshot(&real),
-    );
+    let ours = metrics_after_snapshot(&own::etcd());
+    let real = metrics_after_snapshot(&real);
     let network = |name: &str| {
         // The number of connection failures varies between runs.
         name.starts_with("etcd_network_")

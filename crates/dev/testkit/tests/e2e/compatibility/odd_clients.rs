@@ -213,7 +213,8 @@ async fn thousands_of_leases_may_be_renewed_together() {
         stream: initial,
         connection: initial,
     };
-    let (mut sent, mut unparsed) = (0, Vec::new());
+    let mut sent = 0;
+    let mut unparsed = Vec::new();
     let mut responses: Vec<pb::LeaseKeepAliveResponse> = Vec::new();
     while responses.len() < LEASES {
         let room = windows.stream.min(windows.connection) / renewal.len();
@@ -297,7 +298,8 @@ async fn client_with_small_window_receives_all_events() {
     let create = frame(kind::DATA, 0, 1, &message(0, &create.encode_to_vec()));
     raw.send(&create.repeat(WATCHERS)).await.unwrap();
 
-    let (mut bytes, mut messages) = (Vec::new(), Vec::<pb::WatchResponse>::new());
+    let mut bytes = Vec::new();
+    let mut messages = Vec::<pb::WatchResponse>::new();
     while messages.len() < WATCHERS {
         match raw.next_of(kind::DATA, TIMEOUT).await {
             Received::Frame(frame) => bytes.extend(frame.payload),

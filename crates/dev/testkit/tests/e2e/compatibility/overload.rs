@@ -61,7 +61,8 @@ async fn lagging_member_delays_proposals_before_it_rejects_them() {
 
     // After an auth change, apply waits for a database commit.
     server.syncs().hang("snap/db");
-    let (mut admitted, mut other) = (JoinSet::new(), clients.clone());
+    let mut admitted = JoinSet::new();
+    let mut other = clients.clone();
     let role = pb::AuthRoleAddRequest { name: "r".into() };
     admitted.spawn(async move { other.auth.role_add(role).await.map(drop) });
     wait_for_backlog(&mut clients, applied, 1).await;

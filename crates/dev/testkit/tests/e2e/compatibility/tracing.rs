@@ -110,10 +110,8 @@ fn collect_span_shapes(binary: &Path, etcdctl: &Path) -> BTreeSet<String> {
 fn spans_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let (ours, real) = (
-        collect_span_shapes(&own::etcd(), &etcdctl),
-        collect_span_shapes(&real, &etcdctl),
-    );
+    let ours = collect_span_shapes(&own::etcd(), &etcdctl);
+    let real = collect_span_shapes(&real, &etcdctl);
     let only_ours: Vec<_> = ours.difference(&real).collect();
     let only_real: Vec<_> = real.difference(&ours).collect();
     assert!(

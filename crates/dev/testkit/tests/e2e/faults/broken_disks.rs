@@ -47,7 +47,8 @@ async fn cluster_on_slow_disks_serves_writes_and_elects_a_leader() {
             .delay("/member/", Duration::from_millis(1200));
     }
     let write = async |server: &Server| {
-        let (mut clients, begin) = (Clients::new(&server.url()), Instant::now());
+        let mut clients = Clients::new(&server.url());
+        let begin = Instant::now();
         for _ in 0..3 {
             while let Err(error) = clients.put("k", "v").await {
                 assert!(begin.elapsed() < wait::TIMEOUT, "{error}");

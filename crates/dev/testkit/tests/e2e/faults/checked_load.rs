@@ -75,10 +75,8 @@ async fn leadership_rotates_among_stele_and_two_etcd_members() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_rotates_among_stele_3_6_and_3_7() {
-    let (new, old) = (
-        need!(interop::etcd(Version::V37)),
-        need!(interop::etcd(Version::V36)),
-    );
+    let new = need!(interop::etcd(Version::V37));
+    let old = need!(interop::etcd(Version::V36));
     rotate_leadership(&[old, own::etcd(), new]).await;
 }
 
@@ -132,7 +130,8 @@ async fn watchers_skip_nothing_between_large_writes_to_other_keys() {
         ..Config::default()
     };
     let load = CheckedLoad::start_on(vec![server.url()], config).await;
-    let (mut clients, value) = (Clients::new(&server.url()), "v".repeat(600_000));
+    let mut clients = Clients::new(&server.url());
+    let value = "v".repeat(600_000);
     for _ in 0..10 {
         load.wait_for_responses(30).await;
         clients.put("other", &value).await.unwrap();
@@ -318,17 +317,16 @@ async fn upgrades_from_3_6_and_downgrades_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn upgrades_from_3_5_and_downgrades_to_3_6() {
-    let (old, downgrade_binary) = (
-        need!(interop::etcd(Version::V35)),
-        need!(interop::etcd(Version::V36)),
-    );
+    let old = need!(interop::etcd(Version::V35));
+    let downgrade_binary = need!(interop::etcd(Version::V36));
     upgrade(&old, "3.5", &downgrade_binary).await;
 }
 
 /// Five members under load: each is restarted, two are paused at once, and the leader is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn five_members_survive_rolling_restart() {
-    let (real, ours) = (need!(interop::etcd(Version::V37)), own::etcd());
+    let real = need!(interop::etcd(Version::V37));
+    let ours = own::etcd();
     let binaries = [&ours, &real, &ours, &real, &ours];
     let mut cluster = Cluster::start(&binaries, &["--snapshot-count=500"]);
     let load = CheckedLoad::start(&cluster, Config::default()).await;

@@ -51,7 +51,8 @@ async fn login_at_a_stopping_member_can_be_retried() {
     cluster.servers[1].kill();
     let server = &cluster.servers[0];
     let started = || metric(server, "grpc_server_started_total");
-    let (before, endpoint) = (started(), server.endpoint());
+    let before = started();
+    let endpoint = server.endpoint();
     let login = RawCall::new("/etcdserverpb.Auth/Authenticate", message(0, &[]))
         .header("client-api-version", "3.7");
     let login = tokio::spawn(async move { login.send(&endpoint).await });
@@ -72,7 +73,8 @@ async fn watch_that_waits_for_its_login_is_not_denied_at_a_stop() {
     super::disruptions::enable_auth(&cluster).await;
     let server = &cluster.servers[0];
     let received = || metric(server, "grpc_server_msg_received_total");
-    let (before, endpoint) = (received(), server.endpoint());
+    let before = received();
+    let endpoint = server.endpoint();
     let create = pb::watch_request::RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
     let request = pb::WatchRequest {
         request_union: Some(create),
@@ -168,7 +170,8 @@ async fn cleanup_of_a_waiter_survives_an_auth_change() {
         eventually(async || (pending() >= count).then_some(()).ok_or(count)).await;
     };
     server.syncs().hang(".wal");
-    let (admin, role) = (client.clone(), pb::AuthRoleAddRequest { name: "r".into() });
+    let admin = client.clone();
+    let role = pb::AuthRoleAddRequest { name: "r".into() };
     tokio::spawn(async move { admin.role_add(role).await });
     until_pending(1).await;
     waiter.abort();
@@ -191,7 +194,8 @@ async fn failed_snapshot_purge_does_not_stop_the_wal_purge() {
     let flags = ["--snapshot-count=1", "--max-snapshots=1", "--max-wals=0"];
     let mut server = Server::builder(own::etcd()).args(&flags).start().unwrap();
     let member = server.data_dir().join("member");
-    let (mut writer, large) = (clients(&server), "v".repeat(1 << 20));
+    let mut writer = clients(&server);
+    let large = "v".repeat(1 << 20);
     while count(&member.join("wal"), "wal") < 2 {
         put(&mut writer, "k", &large).await;
     }
@@ -218,13 +222,12 @@ async fn graceful_stop_during_a_failover_leaves_no_waiter() {
     let flags = ["--election-timeout=2000"];
     let mut cluster = tokio::task::block_in_place(|| Cluster::start(&vec![own::etcd(); 3], &flags));
     let leader = cluster.leader().await;
-    let (stopping, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let stopping = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let connect =
         |index: usize| client::Client::builder([cluster.servers[index].endpoint()]).build();
-    let (client, observer) = (
-        connect(stopping).await.unwrap(),
-        connect(other).await.unwrap(),
-    );
+    let client = connect(stopping).await.unwrap();
+    let observer = connect(other).await.unwrap();
     let waiter = wait_for_lock(&client).await;
     cluster.servers[leader].pause();
     cluster.servers[stopping].signal(rustix::process::Signal::TERM);

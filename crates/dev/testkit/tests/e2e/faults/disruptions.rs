@@ -30,7 +30,8 @@ fn repetitions(long: usize) -> usize {
 /// Moves a member's data directory to `mount` and restarts the member.
 pub(super) fn move_to(server: &mut Server, mount: &Tmpfs) {
     server.stop();
-    let (old, new) = (server.data_dir().to_path_buf(), mount.path().join("data"));
+    let old = server.data_dir().to_path_buf();
+    let new = mount.path().join("data");
     files::copy_dir(&old, &new);
     fs::remove_dir_all(&old).unwrap();
     std::os::unix::fs::symlink(&new, &old).unwrap();
@@ -131,7 +132,8 @@ pub(super) async fn enable_auth(cluster: &Cluster) {
 fn maintain(cluster: &Cluster, at: usize) -> JoinHandle<()> {
     let clients = Clients::new(&cluster.servers[at].url());
     tokio::spawn(async move {
-        let (mut one, mut other) = (clients.clone(), clients);
+        let mut one = clients.clone();
+        let mut other = clients;
         let defragment = async {
             loop {
                 // This fails when the member is killed, as intended.

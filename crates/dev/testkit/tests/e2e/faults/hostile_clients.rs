@@ -278,7 +278,8 @@ async fn decompression_bombs() {
     let mut calls = tokio::task::JoinSet::new();
     for number in 0..scaled(200, 2000) {
         let call = if number % 2 == 0 { &bomb } else { &truncated };
-        let (call, endpoint) = (call.clone(), scene.endpoint());
+        let call = call.clone();
+        let endpoint = scene.endpoint();
         calls.spawn(async move { call.send(&endpoint).await });
     }
     let responses = calls.join_all().await;

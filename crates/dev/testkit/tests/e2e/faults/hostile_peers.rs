@@ -38,7 +38,8 @@ const MEMBER_ID: &str = "b71f75320dc06a6c";
 
 /// Returns a random peer request, usually with some invalid part.
 fn request(rng: &mut Rng) -> Vec<u8> {
-    let (method, path) = (rng.pick(&METHODS), rng.pick(&PATHS));
+    let method = rng.pick(&METHODS);
+    let path = rng.pick(&PATHS);
     let mut head = vec![format!("{method} {path} HTTP/1.1\r\nHost: x\r\n")];
     for (name, valid) in [
         ("X-Etcd-Cluster-ID", CLUSTER_ID),
@@ -113,7 +114,8 @@ fn integrity_endpoints_validate_cluster_id_and_input() {
         return;
     }
     let server = Server::fresh(own::etcd());
-    let (post, notice) = ("POST /members/given-up", r#"["b","the disk"]"#);
+    let post = "POST /members/given-up";
+    let notice = r#"["b","the disk"]"#;
     for (cluster, line, body, status) in [
         (CLUSTER_ID, post, notice, 204),
         ("c2", post, notice, 412),

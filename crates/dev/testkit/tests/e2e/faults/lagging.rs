@@ -157,7 +157,8 @@ async fn with_lagging_voter(megabytes: usize) -> Cluster {
     cluster.servers[2].wait_storage_version();
     cluster.servers[2].stop();
     // Deletions of a long key fill the log, but not the database.
-    let (mut clients, key) = (Clients::new(&cluster.servers[0].url()), "k".repeat(500_000));
+    let mut clients = Clients::new(&cluster.servers[0].url());
+    let key = "k".repeat(500_000);
     for _ in 0..2 * megabytes {
         eventually(async || clients.delete(&key).await).await;
     }

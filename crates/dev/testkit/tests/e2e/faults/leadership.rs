@@ -81,7 +81,8 @@ async fn lease_request_without_leader_is_served_by_next_leader() {
     const LEASE: i64 = 73;
     let cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     let leader = cluster.leader().await;
-    let (follower, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let mut clients = Clients::new(&cluster.servers[follower].url());
     clients.grant(LEASE, 600).await.unwrap();
     // Without quorum, there is no leader until another member resumes.

@@ -12,7 +12,8 @@ use tokio::task::JoinSet;
 #[tokio::test]
 async fn the_first_event_of_a_watcher_has_its_previous_value() {
     let server = Server::fresh(own::etcd());
-    let (mut writer, watchers) = (Clients::new(&server.url()), Clients::new(&server.url()));
+    let mut writer = Clients::new(&server.url());
+    let watchers = Clients::new(&server.url());
     writer.put("key", "value").await.unwrap();
     let is_done = Cell::new(false);
     let write = async {

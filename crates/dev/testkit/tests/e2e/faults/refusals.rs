@@ -68,7 +68,8 @@ async fn isolate_first(cluster: &Cluster) {
 async fn assert_refuses(server: &Server) {
     let client = one_attempt(server).await;
     until("a failed probe", async || {
-        let (client, check) = (client.with_leader(), "/grpc.health.v1.Health/Check");
+        let client = client.with_leader();
+        let check = "/grpc.health.v1.Health/Check";
         client.relay(check, Vec::new().into()).await == Err(Error::NoLeader.into())
     })
     .await;
@@ -354,7 +355,8 @@ async fn put_that_was_forwarded_to_a_crashed_leader_fails_early_and_is_not_sent_
     put(&mut writer, "k", "v").await;
     cluster.servers[1].pause();
     let sent = || metric(&cluster.servers[0], "etcd_network_peer_sent_bytes_total");
-    let (before, began) = (sent(), Instant::now());
+    let before = sent();
+    let began = Instant::now();
     let call = tokio::spawn(async move { writer.put("lost", &"v".repeat(20_000)).await });
     until("the put is forwarded", async || sent() > before + 20_000).await;
     cluster.servers[1].kill();
@@ -370,7 +372,8 @@ async fn put_that_was_forwarded_to_a_crashed_leader_fails_early_and_is_not_sent_
 async fn put_that_was_forwarded_to_a_paused_leader_succeeds_when_it_resumes() {
     let cluster = Cluster::start(&vec![own::etcd(); 3], &[]);
     cluster.move_leader(1).await;
-    let (server, former) = (&cluster.servers[0], cluster.member_id(1).await);
+    let server = &cluster.servers[0];
+    let former = cluster.member_id(1).await;
     let mut writer = clients(server);
     put(&mut writer, "k", "v").await;
     cluster.servers[1].pause();

@@ -165,7 +165,9 @@ impl Leader {
     async fn serve_connection(self: Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
         let mut stream = BufReader::new(stream);
         loop {
-            let (mut path, mut length, mut line) = (String::new(), 0, String::new());
+            let mut path = String::new();
+            let mut length = 0;
+            let mut line = String::new();
             while stream.read_line(&mut line).await? > 2 {
                 if path.is_empty() {
                     path = line.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -214,7 +216,9 @@ impl Leader {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entry_with_colliding_request_id_is_applied_as_logged() {
-    let (client, peer, other) = (Port::reserve(), Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
+    let other = Port::reserve();
     let leader = Arc::new(Leader::new(&other, &peer));
     let listener = TcpListener::bind(("127.0.0.1", other.number()))
         .await

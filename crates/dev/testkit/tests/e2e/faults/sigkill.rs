@@ -34,7 +34,8 @@ async fn no_acknowledged_write_is_lost() {
     for kill in 1..=kills() {
         let load = Load::start(&server.url(), LoadConfig::default(), &ledger);
         let mut side = Clients::new(&server.url());
-        let (compact, defrag) = (kill % 5 == 0, kill % 7 == 0);
+        let compact = kill % 5 == 0;
+        let defrag = kill % 7 == 0;
         let revision = ledger.highest() - 20;
         let maintenance_task = tokio::spawn(async move {
             if compact && revision > 1 {
@@ -77,10 +78,8 @@ async fn assert_etcd_reads_same_history(server: &mut Server) {
     let mut ours = Clients::new(&server.url());
     let mut theirs = Clients::new(&theirs.url());
     for back in [0, 1, 5, 15] {
-        let (l, r) = (
-            ours.hash_kv(revision - back).await.unwrap(),
-            theirs.hash_kv(revision - back).await.unwrap(),
-        );
+        let l = ours.hash_kv(revision - back).await.unwrap();
+        let r = theirs.hash_kv(revision - back).await.unwrap();
         assert_eq!(l, r, "Stele and etcd at revision {}", revision - back);
     }
 }

@@ -70,7 +70,9 @@ async fn slow_leader_is_replaced_next_to_an_etcd_member_whose_database_hangs() {
         .iter()
         .for_each(Server::wait_storage_version);
     cluster.move_leader(0).await;
-    let (hung, healthy, old) = (1, 2, cluster.member_id(0).await);
+    let hung = 1;
+    let healthy = 2;
+    let old = cluster.member_id(0).await;
     hang_apply(&cluster, hung).await;
     cluster.servers[0].syncs().hang("/member/wal");
     let mut clients = Clients::new(&cluster.servers[healthy].url());
@@ -91,7 +93,8 @@ async fn slow_leader_is_replaced_next_to_an_etcd_member_whose_database_hangs() {
 async fn stopping_leader_passes_over_a_voter_that_does_not_apply() {
     let mut cluster = start_with_long_timeout();
     let old = cluster.leader().await;
-    let (healthy, hung) = ((old + 1) % 3, (old + 2) % 3);
+    let healthy = (old + 1) % 3;
+    let hung = (old + 2) % 3;
     // The other voter has then been connected for longer.
     cluster.servers[healthy].kill();
     cluster.servers[healthy].restart().unwrap();

@@ -69,7 +69,8 @@ async fn retry<T>(mut request: impl AsyncFnMut() -> Result<T, tonic::Status>) ->
 
 /// For each number, adds a small key to the database and 1 MB to the WAL.
 async fn write(server: &Server, numbers: std::ops::Range<u32>) {
-    let (mut clients, absent) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    let mut clients = Clients::new(&server.url());
+    let absent = "x".repeat(1_000_000);
     for number in numbers {
         retry(async || clients.delete(&absent).await).await;
         retry(async || clients.put(&number.to_string(), "v").await).await;
@@ -136,7 +137,8 @@ fn stop_and_fill(server: &mut Server, mount: &Tmpfs) {
 
 /// Adds 8 MB to the database, and waits until they are committed.
 async fn grow_database(server: &Server) {
-    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    let mut clients = Clients::new(&server.url());
+    let value = "x".repeat(1_000_000);
     for _ in 0..8 {
         retry(async || clients.put("large", &value).await).await;
     }
@@ -215,7 +217,8 @@ async fn unused_segment_leaves_the_last_room_to_the_database() {
     let mount = need!(Tmpfs::mount(126));
     let builder = Server::builder(own::etcd()).data_dir(mount.path().join("data"));
     let server = builder.start().unwrap();
-    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    let mut clients = Clients::new(&server.url());
+    let value = "x".repeat(1_000_000);
     for _ in 0..10 {
         retry(async || clients.put("large", &value).await).await;
     }
@@ -349,7 +352,8 @@ async fn member_with_peers_frees_segments_well_before_its_volume_is_full() {
 fn last_segment(data_dir: &Path) -> (File, u64) {
     let path = files::last_wal(data_dir);
     let file = File::options().read(true).write(true).open(path).unwrap();
-    let (mut end, mut word) = (0, [0; 8]);
+    let mut end = 0;
+    let mut word = [0; 8];
     loop {
         file.read_exact_at(&mut word, end).unwrap();
         match u64::from_le_bytes(word) % (1 << 56) {
@@ -390,7 +394,8 @@ async fn torn_tail_is_repaired_without_room_for_a_copy() {
 async fn defragmentation_reserves_disk_space_only_for_a_running_member() {
     let mount = need!(Tmpfs::mount(300));
     let mut server = start(&mount, &[]);
-    let (mut clients, value) = (Clients::new(&server.url()), "x".repeat(1_000_000));
+    let mut clients = Clients::new(&server.url());
+    let value = "x".repeat(1_000_000);
     for number in 0..30 {
         retry(async || clients.put(&number.to_string(), &value).await).await;
     }

@@ -41,7 +41,8 @@ async fn stop_tunnel(cluster: &Cluster, index: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
     let cluster = start(own::etcd()).await;
-    let (leader, former) = (&cluster.servers[0], cluster.member_id(0).await);
+    let leader = &cluster.servers[0];
+    let former = cluster.member_id(0).await;
     let before = clients(leader).revision().await.unwrap();
     stop_tunnel(&cluster, 0).await;
     let mut connection = clients(leader);

@@ -96,7 +96,8 @@ async fn issue_14370_a_write_is_in_the_log_before_it_is_acknowledged() {
         let clients = Clients::new(&server.url());
         let writes: Vec<_> = (0..4)
             .map(|key| {
-                let (mut clients, value) = (clients.clone(), value.clone());
+                let mut clients = clients.clone();
+                let value = value.clone();
                 tokio::spawn(async move { clients.put(&format!("key{key}"), &value).await })
             })
             .collect();

@@ -25,7 +25,8 @@ async fn open(scene: &IsolationFixture, create: pb::WatchCreateRequest) -> Watch
 
 /// Reads an event for each key, and returns the bytes of all values and previous values.
 async fn read_all(stream: &mut WatchStream) -> usize {
-    let (mut events, mut bytes) = (0, 0);
+    let mut events = 0;
+    let mut bytes = 0;
     while events < KEYS {
         let response = stream.next(wait::TIMEOUT).await.unwrap().unwrap();
         events += response.events.len();

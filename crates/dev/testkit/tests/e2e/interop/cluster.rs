@@ -44,7 +44,8 @@ async fn get(clients: &mut Clients, key: &str) -> String {
 async fn write_and_read(cluster: &Cluster, phase: usize) {
     let mut all = cluster.clients();
     for at in 0..all.len() {
-        let (key, value) = (format!("k/{phase}/{at}"), format!("v{phase}.{at}"));
+        let key = format!("k/{phase}/{at}");
+        let value = format!("v{phase}.{at}");
         put(&mut all[at], &key, &value).await;
         for other in &mut all {
             assert_eq!(get(other, &key).await, value);

@@ -208,7 +208,8 @@ async fn restored_member_forces_new_cluster() {
 async fn rejoin_with_empty_data_dir(binaries: &[PathBuf], wiped: usize) {
     const LOST_LOG_MESSAGE: &str = "Was the raft log corrupted, truncated, or lost?";
     let mut cluster = Cluster::start(binaries, &[]);
-    let (leader, next) = ((wiped + 1) % 3, (wiped + 2) % 3);
+    let leader = (wiped + 1) % 3;
+    let next = (wiped + 2) % 3;
     cluster.move_leader(leader).await;
     let mut clients = Clients::new(&cluster.servers[leader].url());
     for number in 0..20 {
@@ -273,7 +274,8 @@ async fn cluster_with_raised_learner_limit() -> (Cluster, u64) {
     restart_with_limit(&mut cluster.servers[0], 3);
     let id = cluster.join(0, &ours, true).await;
     let mut clients = Clients::new(&cluster.servers[0].url());
-    let (request, start) = (pb::MemberPromoteRequest { id }, Instant::now());
+    let request = pb::MemberPromoteRequest { id };
+    let start = Instant::now();
     while let Err(error) = clients.cluster.member_promote(request).await {
         // An earlier attempt can take effect after it has timed out.
         if error
@@ -333,10 +335,8 @@ async fn a_member_whose_database_lost_a_voter_starts_only_when_forced() {
         server.stop();
     }
     let server = &mut cluster.servers[0];
-    let (path, voter) = (
-        server.data_dir().join("member/snap/db"),
-        format!("{voter:x}"),
-    );
+    let path = server.data_dir().join("member/snap/db");
+    let voter = format!("{voter:x}");
     let fs = std::sync::Arc::new(disk::RealFs);
     let db = bbolt::Db::open(fs, &path, bbolt::Options::default()).unwrap();
     let mut tx = db.write().unwrap();

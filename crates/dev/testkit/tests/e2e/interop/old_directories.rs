@@ -181,10 +181,8 @@ async fn join_second_member(server: &Server, clients: &mut Clients) {
         peer_urls: vec![url.clone()],
     };
     clients.cluster.member_update(request).await.unwrap();
-    let (client, peer) = (
-        testkit::ports::Port::reserve(),
-        testkit::ports::Port::reserve(),
-    );
+    let client = testkit::ports::Port::reserve();
+    let peer = testkit::ports::Port::reserve();
     let second = format!("http://127.0.0.1:{}", peer.number());
     let request = pb::MemberAddRequest {
         peer_urls: vec![second.clone()],
@@ -216,7 +214,8 @@ async fn join_second_member(server: &Server, clients: &mut Clients) {
 
 /// Exercises an upgraded member: snapshots, a restart, a second member, and replacement by etcd.
 async fn exercise_member(mut server: Server, before: State, real: &Path) {
-    let (name, password) = ("root", "rootpw");
+    let name = "root";
+    let password = "rootpw";
     let mut clients = login(&server, name, password).await;
     for number in 0..12 {
         clients.put("new", &number.to_string()).await.unwrap();

@@ -194,8 +194,10 @@ async fn leader_with_a_slow_wal_finds_a_lease_that_a_follower_has_just_granted()
     let binaries = [own::etcd(), own::etcd(), own::etcd()];
     let cluster = Cluster::start_with(&binaries, &["--election-timeout=5000"], Builder::syncs);
     let at = cluster.leader().await;
-    let (leader, follower) = (&cluster.servers[at], &cluster.servers[(at + 1) % 3]);
-    let (mut asking, mut renewing) = (Clients::new(&leader.url()), Clients::new(&leader.url()));
+    let leader = &cluster.servers[at];
+    let follower = &cluster.servers[(at + 1) % 3];
+    let mut asking = Clients::new(&leader.url());
+    let mut renewing = Clients::new(&leader.url());
     leader.syncs().delay(".wal", Duration::from_secs(2));
     Clients::new(&follower.url()).grant(1, 1000).await.unwrap();
 
@@ -309,7 +311,8 @@ async fn leases_of_one_stream_are_extended_while_they_all_wait_for_a_quorum() {
     ];
     let cluster = Cluster::start(&[own::etcd(), own::etcd()], &flags);
     let leader = cluster.leader().await;
-    let (leader, follower) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
+    let follower = &cluster.servers[1 - leader];
+    let leader = &cluster.servers[leader];
     let mut clients = Clients::new(&leader.url());
     for id in 1..=3 {
         clients.grant(id, 1000).await.unwrap();
@@ -338,7 +341,8 @@ async fn leases_of_one_stream_are_extended_while_they_all_wait_for_a_quorum() {
 async fn renewal_stops_waiting_for_a_quorum_when_the_leader_steps_down() {
     let cluster = Cluster::start(&[own::etcd(), own::etcd()], &["--election-timeout=2000"]);
     let leader = cluster.leader().await;
-    let (leader, follower) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
+    let follower = &cluster.servers[1 - leader];
+    let leader = &cluster.servers[leader];
     let mut connection = Unread::open(&leader.endpoint()).await;
     follower.pause();
     connection.renew(1, 1).await;

@@ -173,7 +173,8 @@ async fn a_snapshot_under_load_is_consistent() {
     let tool = source.etcdctl(&etcdctl);
     for number in 0..3 {
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-        let (tool, name) = (tool.clone(), format!("s{number}.db"));
+        let tool = tool.clone();
+        let name = format!("s{number}.db");
         tokio::task::spawn_blocking(move || tool.ok(&["snapshot", "save", &name]))
             .await
             .unwrap();

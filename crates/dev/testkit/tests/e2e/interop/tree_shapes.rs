@@ -86,7 +86,8 @@ async fn single_child_branch_is_a_warning_whose_advice_lets_etcd_compact() {
     fill(&server).await;
     server.stop();
     let db = database(&dir);
-    let (dir_text, db_text) = (dir.to_str().unwrap(), db.to_str().unwrap());
+    let dir_text = dir.to_str().unwrap();
+    let db_text = db.to_str().unwrap();
     assert!(!etcdutl(&["check", dir_text]).ok().contains(WARNING));
     cut_first_branch(&db);
 

@@ -20,7 +20,8 @@ const VALUE_BYTES: usize = 100_000;
 
 /// Writes `count` large values below `prefix`. Returns `false` once the quota is exceeded.
 async fn fill(server: &Server, prefix: &str, count: usize) -> bool {
-    let (mut clients, start) = (Clients::new(&server.url()), Instant::now());
+    let mut clients = Clients::new(&server.url());
+    let start = Instant::now();
     for number in 0..count {
         let key = format!("{prefix}{number}");
         while let Err(error) = clients.put(&key, &"x".repeat(VALUE_BYTES)).await {
@@ -71,7 +72,8 @@ async fn members_wait_for_all_voters_then_take_turns_with_the_leader_last() {
     let args = [&FLAGS[..], &[SLOW_ELECTIONS]].concat();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
     let leader = cluster.leader().await;
-    let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let absent = (leader + 2) % 3;
     assert!(fill(&cluster.servers[leader], "/blobs/", 30).await);
     cluster.assert_same_history().await;
     cluster.servers[absent].stop();
@@ -251,7 +253,8 @@ fn compacting(retention: &str) -> testkit::Builder {
 /// Writes below `prefix(round)` until the server logs `message`. The first alarm may not do,
 /// because a defragmentation alone can end it.
 async fn write_until(server: &Server, prefix: fn(u32) -> String, message: &str) {
-    let (start, mut round) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut round = 0;
     while !server.log().contains(message) {
         assert!(start.elapsed() < 2 * wait::TIMEOUT, "no {message:?}");
         if !fill(server, &prefix(round), 1).await {

@@ -92,7 +92,8 @@ fn every_group_prints_its_help_for_the_word_help() {
     let etcdctl = Etcdctl::offline(own::etcdctl());
     for group in groups(&etcdctl, &[]) {
         let run = |word| etcdctl.run(group.iter().map(String::as_str).chain([word]));
-        let (word, flag) = (run("help"), run("--help"));
+        let word = run("help");
+        let flag = run("--help");
         assert_eq!((word.code, word.out()), (0, flag.out()), "{group:?}");
         assert!(word.out().contains("Usage:"), "{group:?}");
     }
@@ -203,7 +204,8 @@ fn a_lost_quorum_is_explained_in_a_few_lines() {
 
 /// Asserts that the diagnosis names both a silent and a stopped member, and does not repeat itself.
 fn assert_silence_is_explained_once(silent: &Server, stopped: &Server) {
-    let (silent, stopped) = (silent.endpoint(), stopped.endpoint());
+    let silent = silent.endpoint();
+    let stopped = stopped.endpoint();
     let etcdctl = Etcdctl::offline(own::etcdctl());
     let line = format!("get k --endpoints={silent},{stopped}");
     let states = format!("Members: {silent} does not respond; {stopped} refuses connections.");
@@ -240,7 +242,8 @@ fn a_lost_quorum_of_etcd_is_explained_without_a_login() {
 fn assert_hint(binary: &Path, line: &str, expected: &str) {
     let dir = tempfile::tempdir().unwrap();
     let [mut script, mut direct] = [Path::new("script"), binary].map(Etcdctl::offline);
-    (script.dir, direct.dir) = (Some(dir.path().into()), Some(dir.path().into()));
+    script.dir = Some(dir.path().into());
+    direct.dir = Some(dir.path().into());
     script.env.push(("SHELL".into(), "/bin/sh".into()));
     let command = format!("'{}' {line}", binary.display());
     let mut shown = String::new();
@@ -272,12 +275,19 @@ fn ordinary_mistakes_get_a_hint_on_a_terminal_only() {
         .args(&[&cert, &key, &trusted, "--client-cert-auth"])
         .start()
         .unwrap();
-    let (plain, closed) = (Server::fresh(own::etcd()), Port::reserve());
-    let (tls, open, peer) = (secure.endpoint(), plain.endpoint(), plain.peer_endpoint());
+    let plain = Server::fresh(own::etcd());
+    let closed = Port::reserve();
+    let tls = secure.endpoint();
+    let open = plain.endpoint();
+    let peer = plain.peer_endpoint();
     let get = |endpoint: String| format!("get k --command-timeout=400ms --endpoints={endpoint}");
     let ctl = |line: &str| format!("{line} --endpoints={open}");
-    let (etcdctl, etcdutl, etcd) = (own::etcdctl(), own::etcdutl(), own::etcd());
-    let (free, id, url) = (closed.number(), "not its name", "a URL needs a scheme");
+    let etcdctl = own::etcdctl();
+    let etcdutl = own::etcdutl();
+    let etcd = own::etcd();
+    let free = closed.number();
+    let id = "not its name";
+    let url = "a URL needs a scheme";
     let taken = format!(
         "--listen-peer-urls=http://127.0.0.1:{free} --listen-client-urls=http://{open} --advertise-client-urls=http://{open}"
     );

@@ -110,7 +110,8 @@ fn etcd_members_are_skipped_or_named() {
 #[test]
 fn a_table_can_be_wider_than_any_format_width() {
     let server = Server::fresh(own::etcd());
-    let (etcdctl, key) = (server.etcdctl(own::etcdctl()), "k".repeat(70_000));
+    let etcdctl = server.etcdctl(own::etcdctl());
+    let key = "k".repeat(70_000);
     etcdctl.ok(&["put", &key, "value"]);
     let table = etcdctl.ok(&["du", "-w", "table"]);
     assert!(table.contains(&key));

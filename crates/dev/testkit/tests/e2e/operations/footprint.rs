@@ -134,7 +134,8 @@ async fn connection_leak_leaves_descriptors_for_files_with_many_threads() {
 async fn compaction_does_not_wait_for_the_batch_interval() {
     let args = ["--backend-batch-interval=1h", "--compaction-batch-limit=5"];
     let server = Server::builder(own::etcd()).args(&args).start().unwrap();
-    let (mut clients, mut revision) = (Clients::new(&server.url()), 0);
+    let mut clients = Clients::new(&server.url());
+    let mut revision = 0;
     for _ in 0..20 {
         revision = clients.put("k", "v").await.unwrap();
     }
@@ -246,7 +247,8 @@ async fn list_on_a_small_host_does_not_queue_behind_scans_for_each_piece() {
     };
     let before = need!(scan_thread_waits(&server));
     let stream = clients.kv.range_stream(all.clone()).await.unwrap();
-    let (mut stream, mut keys) = (stream.into_inner(), 0);
+    let mut stream = stream.into_inner();
+    let mut keys = 0;
     while let Some(chunk) = stream.message().await.unwrap() {
         keys += chunk.range_response.unwrap().kvs.len();
     }

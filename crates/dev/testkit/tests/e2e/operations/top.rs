@@ -39,7 +39,8 @@ pub(super) async fn watch(
 #[tokio::test(flavor = "multi_thread")]
 async fn shows_prefixes_clients_watch_traffic_and_slow_watchers() {
     let server = Server::fresh(own::etcd());
-    let (etcdctl, mut clients) = (server.etcdctl(own::etcdctl()), Clients::new(&server.url()));
+    let etcdctl = server.etcdctl(own::etcdctl());
+    let mut clients = Clients::new(&server.url());
     let mut watcher = watch(&server, "/registry/pods/web").await;
     for _ in 0..20 {
         clients
@@ -151,7 +152,8 @@ fn cluster_with_large_reads() -> Cluster {
 
 /// Returns the first screen of `endpoint top --cluster` on a terminal with this many rows.
 fn first_screen(server: &Server, rows: usize) -> String {
-    let (etcdctl, endpoint) = (own::etcdctl(), server.endpoint());
+    let etcdctl = own::etcdctl();
+    let endpoint = server.endpoint();
     let top = format!(
         "'{}' --endpoints={endpoint} endpoint top --cluster",
         etcdctl.display()
@@ -175,7 +177,8 @@ fn the_sum_covers_the_cluster_and_starts_with_the_heaviest_load() {
         return;
     }
     let mut cluster = cluster_with_large_reads();
-    let (first, api) = (&cluster.servers[0], Api::new(&cluster.servers[0]));
+    let first = &cluster.servers[0];
+    let api = Api::new(&cluster.servers[0]);
     let etcdctl = first.etcdctl(own::etcdctl());
     let tops = json(&etcdctl, &["endpoint", "top", "--cluster", "--limit=2"]);
     for top in tops.as_array().unwrap() {
@@ -220,7 +223,8 @@ async fn the_console_counts_watch_bytes_once() {
     }
     let builder = Server::builder(own::etcd()).arg("--enable-console");
     let server = builder.start().unwrap();
-    let (mut watcher, mut clients) = (watch(&server, "key").await, Clients::new(&server.url()));
+    let mut watcher = watch(&server, "key").await;
+    let mut clients = Clients::new(&server.url());
     clients.put("key", &"x".repeat(100_000)).await.unwrap();
     watcher.message().await.unwrap().unwrap();
     let bytes = wait::until(wait::TIMEOUT, || {

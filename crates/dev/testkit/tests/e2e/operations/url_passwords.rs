@@ -21,7 +21,9 @@ fn assert_hides_the_login(log: &str) {
 #[test]
 fn passwords_in_own_and_peer_urls_are_not_logged() {
     for format in ["json", "console"] {
-        let (client, peer, absent) = (Port::reserve(), Port::reserve(), Port::reserve());
+        let client = Port::reserve();
+        let peer = Port::reserve();
+        let absent = Port::reserve();
         let [client_url, peer_url, absent_url] = [&client, &peer, &absent]
             .map(|port| format!("http://{LOGIN}@127.0.0.1:{}", port.number()));
         let mut server = Server::builder(own::etcd())
@@ -50,7 +52,8 @@ fn passwords_in_own_and_peer_urls_are_not_logged() {
 fn passwords_in_rejected_urls_are_not_printed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("etcd.yaml");
-    let (data_dir, port) = (dir.path().join("data"), Port::reserve());
+    let data_dir = dir.path().join("data");
+    let port = Port::reserve();
     for login in [
         LOGIN,
         "courier:sword/fish",

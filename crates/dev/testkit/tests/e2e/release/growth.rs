@@ -35,7 +35,8 @@ pub(super) enum Verdict {
 
 /// Judges the samples of all members, each in the order of the rounds.
 pub(super) fn judge(members: &[Vec<Usage>]) -> Verdict {
-    let (mut is_judged, mut findings) = (false, Vec::new());
+    let mut is_judged = false;
+    let mut findings = Vec::new();
     for (member, samples) in members.iter().enumerate() {
         let processes = samples.chunk_by(|first, second| first.pid == second.pid);
         for process in processes.filter(|process| process.len() >= MIN_ROUNDS) {

@@ -91,7 +91,9 @@ async fn all_extensions_survive_faults_under_load() {
     let mut clients = soak.clients();
     clients.grant(LEASE_ID, LEASE_TTL_SECONDS).await.unwrap();
     let renewals = tokio::spawn(keep_lease_alive(soak.cluster.clients()));
-    let (start, mut round, mut requests) = (Instant::now(), 0, 0);
+    let start = Instant::now();
+    let mut round = 0;
+    let mut requests = 0;
     let mut samples = vec![Vec::new(); soak.cluster.servers.len()];
     while start.elapsed().as_secs() < seconds {
         if round % ROUNDS_PER_ALARM == 1 {
@@ -148,7 +150,8 @@ impl Soak {
             format!("--initial-auth-file={}", write("auth.yaml", AUTH_FILE)),
             format!("--prefix-limits-file={}", write("limits.yaml", LIMITS_FILE)),
         ]);
-        let (issuer, dir) = (Ca::new("soak"), backup.path(""));
+        let issuer = Ca::new("soak");
+        let dir = backup.path("");
         let ca = issuer.write(&dir, "ca.crt");
         let [server, root] = ["server", "root"].map(|name| issuer.issue(&dir, name, name));
         for prefix in ["", "peer-"] {
@@ -186,7 +189,9 @@ impl Soak {
 
     /// Returns the TLS flags for `etcdctl` and `curl`.
     fn tls_flags(&self) -> [&str; 6] {
-        let (ca, cert, key) = (&self.root.trusted_ca, &self.root.cert, &self.root.key);
+        let ca = &self.root.trusted_ca;
+        let cert = &self.root.cert;
+        let key = &self.root.key;
         ["--cacert", ca, "--cert", cert, "--key", key]
     }
 
@@ -208,7 +213,8 @@ impl Soak {
         report.assert_valid();
         self.expected.extend(report.keys_at(i64::MAX));
         if let Some(oldest) = round.checked_sub(KEPT_ROUNDS) {
-            let (prefix, mut clients) = (format!("checked/{oldest}/"), self.clients());
+            let prefix = format!("checked/{oldest}/");
+            let mut clients = self.clients();
             for key in self.expected.keys().filter(|key| key.starts_with(&prefix)) {
                 retry("delete", async || clients.delete(key).await).await;
             }
@@ -261,7 +267,8 @@ impl Soak {
     /// Checks that the latest backup has the keys, the lease and the user.
     async fn check_restore(&self) {
         let status = back_up(&self.cluster.servers[0], &self.tls_flags());
-        let (etcdutl, etcd) = (own::etcdutl(), own::etcd());
+        let etcdutl = own::etcdutl();
+        let etcd = own::etcd();
         let mut server = self.backup.serve(&[IDENTITY_FLAG], &etcdutl, &etcd);
         let mut clients = Clients::new(&server.url());
         let request = pb::AuthenticateRequest {

@@ -35,7 +35,8 @@ async fn keeps_writes_replacements_and_backups() {
         ..Config::default()
     };
     let load = CheckedLoad::start(&cluster, config.clone()).await;
-    let (mut logs, mut revisions) = (LogCounts::default(), Vec::new());
+    let mut logs = LogCounts::default();
+    let mut revisions = Vec::new();
     let mut checkpoint = async |cluster: &Cluster, step: &str| {
         load.wait_for_responses(RESPONSES_PER_STEP).await;
         cluster.assert_same_history().await;

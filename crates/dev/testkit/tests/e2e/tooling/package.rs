@@ -310,7 +310,8 @@ fn check_container(archive: &Path) {
         println!("no container tool is available: the image was only tested in a plain directory");
         return;
     };
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     let [client, peer] = [&client, &peer].map(|port| format!("http://127.0.0.1:{}", port.number()));
     if let Err(stderr) = container.start(&client, &peer) {
         println!("{} cannot start containers here: {stderr}", container.tool);
@@ -410,7 +411,8 @@ fn released_artifacts_run_clusters_in_empty_roots() {
         return skip::report(&Skip::new("needs root and namespaces"));
     }
     let dir = tempfile::tempdir().unwrap();
-    let (out, workspace) = (path_str(dir.path()), cache::workspace());
+    let out = path_str(dir.path());
+    let workspace = cache::workspace();
     run("bash", &["packaging/build.sh", "--out", out], &workspace);
     // Root must not be the one to install them.
     for tools in ["containers", "qemu"] {

@@ -124,7 +124,8 @@ fn vars_have_the_same_fields() {
         let text = web::get(&server.endpoint(), "/debug/vars").text();
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
-    let (ours, mut real) = (vars(own::etcd()), vars(real));
+    let ours = vars(own::etcd());
+    let mut real = vars(real);
     // Go's allocator has no counterpart.
     real.as_object_mut().unwrap().remove("memstats");
     let keys = |value: &serde_json::Value| {

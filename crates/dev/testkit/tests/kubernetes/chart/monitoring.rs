@@ -46,7 +46,8 @@ fn alerts_are_valid_and_fire_when_they_should() {
 
 #[test]
 fn alerts_of_a_release_have_its_namespace_and_cover_its_pods_and_volumes() {
-    let (tools, dir) = (need!(Tools::install()), tempfile::tempdir().unwrap());
+    let tools = need!(Tools::install());
+    let dir = tempfile::tempdir().unwrap();
     let promtool = need!(promtool(dir.path()));
     let args = [
         IMAGE,

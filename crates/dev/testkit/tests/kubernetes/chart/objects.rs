@@ -276,7 +276,8 @@ fn test_pods_run_like_members_but_are_not_selected(namespace: &Namespace) {
         for selector in selectors.into_iter().chain(&services) {
             assert!(!selects(selector, &metadata["labels"]), "{selector}");
         }
-        let (labels, annotations) = (&metadata["labels"], &metadata["annotations"]);
+        let labels = &metadata["labels"];
+        let annotations = &metadata["annotations"];
         assert_eq!([&labels["team"], &labels["job"]], ["storage", "check"]);
         assert_eq!(
             [&annotations["note"], &annotations["sidecar"]],

@@ -20,7 +20,8 @@ pub fn render(tools: &Tools, args: &[&str], values: &Value) -> String {
 
 #[test]
 fn chart_passes_lint() {
-    let (tools, home) = (need!(Tools::install()), tempfile::tempdir().unwrap());
+    let tools = need!(Tools::install());
+    let home = tempfile::tempdir().unwrap();
     helm(
         &tools,
         home.path(),
@@ -33,7 +34,8 @@ fn chart_passes_lint() {
 #[test]
 fn chart_has_the_versions_of_the_product() {
     let metadata = std::fs::read_to_string(chart().join("Chart.yaml")).unwrap();
-    let (version, release) = (env!("CARGO_PKG_VERSION"), api::RELEASE);
+    let version = env!("CARGO_PKG_VERSION");
+    let release = api::RELEASE;
     let expected = format!("\nversion: {version}\nappVersion: {release}-stele.{version}\n");
     assert!(metadata.contains(&expected), "{expected} in\n{metadata}");
 }

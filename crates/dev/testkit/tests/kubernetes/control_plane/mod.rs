@@ -137,7 +137,8 @@ impl ApiServer {
     /// waits until it is ready.
     pub fn restart(&mut self) {
         self.kill();
-        let (mut process, mut exits) = (self.spawn(), 0);
+        let mut process = self.spawn();
+        let mut exits = 0;
         eventually("the API server to become ready", || {
             // It exits if a step of its start times out. A kubelet would restart it too.
             if !process.is_running() {

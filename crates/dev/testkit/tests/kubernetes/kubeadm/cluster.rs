@@ -74,7 +74,8 @@ impl Cluster {
         let peers: Vec<String> = peers
             .map(|node| format!("{}={}", node.name, node.peer_url()))
             .collect();
-        let (first, node) = (&self.nodes[0], &self.nodes[index]);
+        let first = &self.nodes[0];
+        let node = &self.nodes[index];
         for file in ["ca.crt", "ca.key"] {
             let file = format!("/etc/kubernetes/pki/etcd/{file}");
             std::fs::copy(first.path(&file), node.path(&file)).unwrap();
@@ -88,7 +89,8 @@ impl Cluster {
         }
 
         // A change that timed out may have been applied, so the member list decides.
-        let (etcdctl, url) = (first.etcdctl(), node.peer_url());
+        let etcdctl = first.etcdctl();
+        let url = node.peer_url();
         let listed = || {
             let list = try_run(&etcdctl, &["member", "list"])?;
             let line = list.lines().find(|line| line.contains(&url));
@@ -188,12 +190,14 @@ impl Cluster {
     fn wait_for_pods(&mut self, deleted: Option<&String>) -> Vec<String> {
         eventually("the pods of the Deployment", || {
             self.supervise();
-            let (deployment, pods) = (self.api.get(DEPLOYMENT), self.api.get(PODS));
+            let deployment = self.api.get(DEPLOYMENT);
+            let pods = self.api.get(PODS);
             let pods = pods["items"].as_array().unwrap().iter();
             let names: Vec<String> = pods
                 .map(|pod| pod["metadata"]["name"].as_str().unwrap().to_owned())
                 .collect();
-            let (replicas, status) = (&deployment["spec"]["replicas"], &deployment["status"]);
+            let replicas = &deployment["spec"]["replicas"];
+            let status = &deployment["status"];
             let is_settled = *replicas == names.len()
                 && *replicas == status["replicas"]
                 && !deleted.is_some_and(|name| names.contains(name));

@@ -69,7 +69,8 @@ impl Load {
     pub fn start(api: &ApiServer) -> Self {
         let shared = Arc::<Shared>::default();
         let spawn = |id| {
-            let (connection, shared) = (api.connect(), shared.clone());
+            let connection = api.connect();
+            let shared = shared.clone();
             std::thread::spawn(move || run_writer(id, connection, &shared))
         };
         let writers = (0..WRITERS).map(spawn).collect();

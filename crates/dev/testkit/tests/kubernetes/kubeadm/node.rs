@@ -182,7 +182,8 @@ impl Node {
 
     /// Waits until a probe of the etcd container, such as `livenessProbe`, returns `status`.
     pub fn wait_for_probe(&self, kind: &str, status: u16) {
-        let (get, port) = (&self.etcd[kind]["httpGet"], &self.etcd["ports"][0]);
+        let get = &self.etcd[kind]["httpGet"];
+        let port = &self.etcd["ports"][0];
         assert_eq!(get["port"], port["name"]);
         assert_eq!(get["host"], "127.0.0.1");
         let endpoint = self.localize(&format!("127.0.0.1:{}", port["containerPort"]));

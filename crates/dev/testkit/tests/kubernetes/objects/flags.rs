@@ -48,7 +48,8 @@ fn get_decodes_objects_and_keeps_other_values() {
         etcdctl.ok(&["put", key, value, TIMEOUT_FLAG]);
     }
     let get = |flags: &str| run(&etcdctl, &format!("get / z {flags}")).ok();
-    let (object, label) = (yaml(1, 2), "encrypted with provider kms, key vault");
+    let object = yaml(1, 2);
+    let label = "encrypted with provider kms, key vault";
     assert_eq!(
         get("--decode"),
         format!(
@@ -143,10 +144,8 @@ fn history_and_diff_decode_a_backup() {
         .arg(format!("--backup-url={url}"))
         .start()
         .unwrap();
-    let (etcdctl, etcdutl) = (
-        etcd.etcdctl(own::etcdctl()),
-        Etcdctl::offline(own::etcdutl()),
-    );
+    let etcdctl = etcd.etcdctl(own::etcdctl());
+    let etcdutl = Etcdctl::offline(own::etcdutl());
     for pair in [
         format!("{KEY} {}", thing(1)),
         format!("{KEY} {}", thing(2)),
@@ -158,7 +157,8 @@ fn history_and_diff_decode_a_backup() {
             (output.code == 0).then_some(()).ok_or(output.err())
         });
     }
-    let (old, new) = (yaml(1, 2), yaml(2, 3));
+    let old = yaml(1, 2);
+    let new = yaml(2, 3);
 
     let history = format!("backup history {url} {KEY} --decode");
     let documents = run(&etcdutl, &history).ok();

@@ -65,7 +65,8 @@ fn discover(api: &ApiServer) -> BTreeMap<(String, String), Resource> {
                 .unwrap()
                 .contains(&"watch".into())
             {
-                let (group, version) = (group.to_owned(), version.to_owned());
+                let group = group.to_owned();
+                let version = version.to_owned();
                 let plural = text(&resource["name"]);
                 let kind = (api_version.clone(), text(&resource["kind"]));
                 found.insert(
@@ -146,10 +147,8 @@ fn every_stored_kind_is_shown_as_the_api_server_and_kubectl_show_it() {
 
     let mut sampled = BTreeSet::new();
     for pair in stored(&etcdctl, "/registry/") {
-        let (key, object) = (
-            String::from_utf8(bytes(&pair["key"])).unwrap(),
-            &pair["object"],
-        );
+        let key = String::from_utf8(bytes(&pair["key"])).unwrap();
+        let object = &pair["object"];
         assert!(
             object.is_object() && !object.to_string().contains("\"#"),
             "{key}: {pair}"

@@ -119,7 +119,8 @@ fn deploy(api: &ApiServer, etcdctl: &Etcdctl) {
     );
     apply(api, "shop.yaml");
     create_node_port(api, "shop", "admin");
-    let (mut tls, owner) = (secret("tls"), api.get(OWNER));
+    let mut tls = secret("tls");
+    let owner = api.get(OWNER);
     tls["metadata"]["ownerReferences"] = json!([{"apiVersion": "example.com/v1", "kind": "Thing", "name": "catalog", "uid": owner["metadata"]["uid"]}]);
     api.create("/api/v1/namespaces/shop/secrets", &tls);
     eventually("seven replicas", || {
@@ -148,10 +149,8 @@ fn deploy(api: &ApiServer, etcdctl: &Etcdctl) {
 fn identities(etcdctl: &Etcdctl) -> BTreeMap<String, Value> {
     let pairs = stored(etcdctl, "/registry/");
     let identities = pairs.iter().filter_map(|pair| {
-        let (kind, metadata) = (
-            pair["object"]["kind"].as_str()?,
-            &pair["object"]["metadata"],
-        );
+        let kind = pair["object"]["kind"].as_str()?;
+        let metadata = &pair["object"]["metadata"];
         // The controller of slices sometimes creates a second one, and then deletes either.
         let is_lasting = !["Event", "EndpointSlice"].contains(&kind) && metadata["name"] != "admin";
         (metadata["namespace"] == "shop" && is_lasting).then(|| {
@@ -235,11 +234,9 @@ fn deleted_namespace_is_brought_back_as_the_manual_says() {
         &api,
         &["thing", "catalog", "--namespace=shop"],
     );
-    let (before, uids, tls) = (
-        contents(&api),
-        identities(&etcdctl),
-        api.get(ENCRYPTED_SECRET),
-    );
+    let before = contents(&api);
+    let uids = identities(&etcdctl);
+    let tls = api.get(ENCRYPTED_SECRET);
     let mut terminal = Terminal::new(&tools, api, &etcd, url);
     terminal.run_section("Read objects");
 

@@ -171,10 +171,8 @@ fn is_repetition_of(error: &str, line: &str) -> bool {
         return false;
     };
     let first_word = |text: &str| text.split('.').next().unwrap().to_lowercase();
-    let (found, kind) = (
-        first_word(before.rsplit(' ').next().unwrap()),
-        first_word(kind),
-    );
+    let found = first_word(before.rsplit(' ').next().unwrap());
+    let kind = first_word(kind);
     error.contains(reason) && [format!("{kind}s"), kind].contains(&found)
 }
 

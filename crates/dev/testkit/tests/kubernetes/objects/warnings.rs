@@ -49,7 +49,8 @@ impl Store {
     /// Stores an object with the names in its key.
     fn object(&self, key: &str, kind: &str, mut object: Value) -> i64 {
         let mut names = key.rsplit('/');
-        (object["apiVersion"], object["kind"]) = ("v1".into(), kind.into());
+        object["apiVersion"] = "v1".into();
+        object["kind"] = kind.into();
         object["metadata"]["name"] = names.next().into();
         if ![
             "Namespace",
@@ -75,7 +76,8 @@ impl Store {
 
     fn diff(&self, from: i64, flags: &str) -> Output {
         eventually("a backup", || try_run(&self.etcdctl, &["backup", "now"]));
-        let (url, from) = (self.backups.path().to_str().unwrap(), from.to_string());
+        let url = self.backups.path().to_str().unwrap();
+        let from = from.to_string();
         let args = ["backup", "diff", url, "--from", &from];
         Etcdctl::offline(own::etcdutl()).run(args.into_iter().chain(flags.split(' ')))
     }

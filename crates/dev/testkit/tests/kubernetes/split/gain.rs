@@ -116,7 +116,9 @@ fn run(api: &ApiServer, servers: &[&Server], seed: u64) -> Figures {
         }
     }
 
-    let (before, cpu_before, start) = (counters(), total_cpu(), Instant::now());
+    let before = counters();
+    let cpu_before = total_cpu();
+    let start = Instant::now();
     let mut rng = Rng::new(seed);
     let mut latencies: Vec<f64> = std::thread::scope(|scope| {
         let mut measured = Vec::new();
@@ -130,7 +132,8 @@ fn run(api: &ApiServer, servers: &[&Server], seed: u64) -> Figures {
         let results = measured.into_iter().map(|thread| thread.join().unwrap());
         results.flatten().collect()
     });
-    let (seconds, after) = (start.elapsed().as_secs_f64(), counters());
+    let seconds = start.elapsed().as_secs_f64();
+    let after = counters();
 
     let rates = COUNTERS
         .iter()

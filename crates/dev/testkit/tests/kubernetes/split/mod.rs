@@ -21,7 +21,8 @@ struct Clusters {
 
 impl Clusters {
     fn overrides(&self) -> String {
-        let (events, leases) = (self.events.url(), self.leases.url());
+        let events = self.events.url();
+        let leases = self.leases.url();
         format!("--etcd-servers-overrides=/events#{events},coordination.k8s.io/leases#{leases}")
     }
 }

@@ -53,7 +53,8 @@ impl Access {
             .max(Duration::from_millis(1));
         config.max_send_bytes = 0;
         config.max_receive_bytes = MAX_RESPONSE_BYTES;
-        let (endpoints, tls) = (config.endpoints.clone(), config.tls.clone());
+        let endpoints = config.endpoints.clone();
+        let tls = config.tls.clone();
         let client = failures.abort(&endpoints, Client::new(config)).await?;
         Ok(Self {
             client: client.with_timeout(timeout),
@@ -76,7 +77,8 @@ impl Access {
     /// Connects to an endpoint and requests its status.
     pub async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
         let client = self.client.at(endpoint)?;
-        let (endpoints, status) = ([endpoint.to_owned()], client.status(StatusRequest {}));
+        let endpoints = [endpoint.to_owned()];
+        let status = client.status(StatusRequest {});
         Ok(Connection {
             status: self.failures.abort(&endpoints, status).await?,
             endpoint: endpoint.to_owned(),

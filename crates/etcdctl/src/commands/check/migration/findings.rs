@@ -116,7 +116,8 @@ fn unless_incomplete(cluster: &Cluster, finding: Finding) -> Finding {
 }
 
 fn members(cluster: &Cluster) -> Finding {
-    let (mut problems, mut remarks) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut remarks = Vec::new();
     for member in &cluster.members {
         let name = &member.name;
         match &member.state {
@@ -154,7 +155,8 @@ fn members(cluster: &Cluster) -> Finding {
 fn quorum(cluster: &Cluster) -> Finding {
     let servers = cluster.servers();
     let healthy = servers.filter(|(member, server)| !member.is_learner && server.read.is_ok());
-    let (healthy, voters) = (healthy.count(), cluster.voters());
+    let healthy = healthy.count();
+    let voters = cluster.voters();
     let needed = voters / 2 + 1;
     let counts = format!("{healthy} of {voters} voting members healthy, {needed} needed");
     let Some(leader) = cluster.leader() else {
@@ -429,7 +431,8 @@ fn size_of(name: &str, server: &Server) -> Finding {
             "it does not report its quota (2.1 GB by default)".to_owned(),
         ),
     };
-    let (bytes, is_known) = (server.db_bytes, server.quota != Quota::NotReported);
+    let bytes = server.db_bytes;
+    let is_known = server.quota != Quota::NotReported;
     let message = format!("{name} has {}; {against}", human_bytes(bytes));
     if is_known && bytes >= limit {
         Status::Failed.because(message).advise(FREE_SPACE)
@@ -458,7 +461,8 @@ pub fn tls(certificates: &[Certificate], has_peers: bool) -> Finding {
     if status == Status::Passed {
         return status.because("Stele accepts the certificates that the members present");
     }
-    let (mut messages, mut advice) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut advice = Vec::new();
     for finding in findings.into_iter().filter(|one| one.status == status) {
         messages.push(finding.message);
         if !advice.contains(&finding.advice) {

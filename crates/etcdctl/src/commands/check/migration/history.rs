@@ -108,7 +108,8 @@ async fn repeat_rounds(
     targets: &[&Target<'_>],
     hasher: Option<&PeerHasher>,
 ) -> Result<History, String> {
-    let (mut differences, mut obstacle) = (0, String::new());
+    let mut differences = 0;
+    let mut obstacle = String::new();
     for number in 0..MAX_ROUNDS {
         // Alternate, because a steady load can defeat the latest revision every time.
         match round(targets, hasher, number % 2 == 0).await {

@@ -66,10 +66,8 @@ impl PeerHasher {
         // The header makes a member of another cluster refuse.
         let request =
             http::Request::get(PATH).header("X-Etcd-Cluster-ID", format!("{cluster_id:x}"));
-        let (host, body) = (
-            endpoint.server_name(),
-            format!(r#"{{"revision":{revision}}}"#),
-        );
+        let host = endpoint.server_name();
+        let body = format!(r#"{{"revision":{revision}}}"#);
         http_get::send(stream, &host, request, body, MAX_RESPONSE_BYTES).await
     }
 }

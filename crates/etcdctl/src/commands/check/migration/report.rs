@@ -49,7 +49,8 @@ impl Report {
             name: "members",
             finding: Status::Unknown.because(error),
         }];
-        let (name, finding) = ("tls", findings::tls(certificates, true));
+        let name = "tls";
+        let finding = findings::tls(certificates, true);
         if matches!(finding.status, Status::Warning | Status::Failed) {
             checks.push(Check { name, finding });
         }
@@ -154,7 +155,8 @@ fn member_table(cluster: &Cluster) -> cli::Table {
             ),
             State::Running(server) => (server.endpoint.clone(), format!("etcd {}", server.version)),
         };
-        let (id, role) = (format!("{:x}", member.id), role(cluster, member));
+        let id = format!("{:x}", member.id);
+        let role = role(cluster, member);
         [&*member.name, &id, &endpoint, &server, role].map(printable)
     };
     let headings = ["name", "id", "endpoint", "server", "role"];

@@ -41,7 +41,8 @@ pub async fn cluster(
         return Err(dead_endpoints.join("; "));
     };
     if let Some(other) = given.iter().find(|other| other.ids().0 != id) {
-        let (first, other) = (&given[0].endpoint, &other.endpoint);
+        let first = &given[0].endpoint;
+        let other = &other.endpoint;
         return Err(format!("{first} and {other} belong to different clusters"));
     }
     let listed = list_members(&given).await?;
@@ -85,7 +86,8 @@ pub async fn cluster(
 /// Connects to all endpoints at once. Returns the connections and the errors.
 async fn connect_all(access: &Access, endpoints: &[String]) -> (Vec<Connection>, Vec<String>) {
     let attempts = join_all(endpoints.iter().map(|endpoint| access.connect(endpoint))).await;
-    let (mut connections, mut errors) = (Vec::new(), Vec::new());
+    let mut connections = Vec::new();
+    let mut errors = Vec::new();
     for (endpoint, attempt) in endpoints.iter().zip(attempts) {
         match attempt {
             Ok(connection) => connections.push(connection),
@@ -177,7 +179,8 @@ async fn locate(
 }
 
 async fn server(access: &Access, connection: &Connection) -> Result<Server, String> {
-    let (endpoint, status) = (&connection.endpoint, &connection.status);
+    let endpoint = &connection.endpoint;
+    let status = &connection.status;
     let release = Release::parse(&status.version);
     let release = release.ok_or_else(|| format!("{endpoint}: it reports no valid version"))?;
     let (read, cluster_version, metrics) = tokio::join!(
@@ -298,7 +301,8 @@ async fn alarms(targets: &[Target<'_>]) -> Result<Vec<String>, String> {
         let listed = target.connection.client.alarm(pb::AlarmRequest::default());
         let listed = listed.await.map_err(|error| describe(&error))?;
         alarms.extend(listed.alarms.iter().map(|alarm| {
-            let (id, kind) = (alarm.member_id, alarm.alarm().as_str_name());
+            let id = alarm.member_id;
+            let kind = alarm.alarm().as_str_name();
             format!("memberID:{id} alarm:{kind}")
         }));
     }

@@ -89,7 +89,8 @@ fn patches_that_lack_checks_get_a_warning() {
         ("3.7.1", false, None),
     ] {
         let report = judge(Release::parse(version).unwrap(), |server| {
-            (server.version, server.is_stele) = (version.to_owned(), is_stele);
+            server.version = version.to_owned();
+            server.is_stele = is_stele;
         });
         let Finding {
             status, message, ..
@@ -119,7 +120,10 @@ fn size_is_judged_against_the_quota_and_the_recommended_maximum() {
         (1, Quota::NotReported, Status::Skipped),
         (3, Quota::NotReported, Status::Warning),
     ] {
-        let report = judge(Release::OWN, |s| (s.db_bytes, s.quota) = (gib << 30, quota));
+        let report = judge(Release::OWN, |s| {
+            s.db_bytes = gib << 30;
+            s.quota = quota;
+        });
         assert_eq!(finding(&report, "size").status, expected, "{gib} {quota:?}");
     }
 }

@@ -90,7 +90,8 @@ enum Output {
 }
 
 fn output(call: &Invocation) -> Result<Output, Failure> {
-    let (puts, manifests) = (call.flags.get(&EMIT_PUTS), call.flags.get(&EMIT_MANIFESTS));
+    let puts = call.flags.get(&EMIT_PUTS);
+    let manifests = call.flags.get(&EMIT_MANIFESTS);
     match (is_json(call)?, call.flags.get(&DECODE), puts, manifests) {
         (true, _, true, _) => Err(Failure::arguments(
             "--emit-puts prints a script; -w json has the values without it",
@@ -163,7 +164,8 @@ fn read<T>(
     call: &Invocation,
     work: impl FnOnce(&mut History<'_>, [Moment; 2]) -> Result<T, crate::Error>,
 ) -> Result<T, Failure> {
-    let (from, to) = (target(call, &FROM)?, target(call, &TO)?);
+    let from = target(call, &FROM)?;
+    let to = target(call, &TO)?;
     let source = first_source(call);
     interruptible(|interrupt| {
         let backups = Backups::open(&source, interrupt)?;

@@ -92,7 +92,9 @@ impl Recovery {
         to: &mut Moment,
         selection: &Selection,
     ) -> Result<(), Error> {
-        let (mut others, mut exists, mut is_terminating) = (HashSet::new(), false, false);
+        let mut others = HashSet::new();
+        let mut exists = false;
+        let mut is_terminating = false;
         history.scan(to, &selection.prefix, |kv| {
             let pair = as_pair(&kv);
             let is_lost = self

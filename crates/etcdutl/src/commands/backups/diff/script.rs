@@ -65,7 +65,8 @@ fn print_command(out: &mut impl Write, difference: &Difference, condition: &str)
     let Some(before) = &difference.before else {
         return Ok(());
     };
-    let (key, value) = (quote_bytes(&before.key), quote_bytes(&before.value));
+    let key = quote_bytes(&before.key);
+    let value = quote_bytes(&before.value);
     let name = quote_bytes(&difference.key).replace('\'', r"'\''");
     // `etcdctl` rejects the two's complement that `{:x}` prints for a negative ID.
     let sign = if before.lease < 0 { "-" } else { "" };

@@ -154,7 +154,8 @@ impl S3 {
     }
 
     pub(super) fn target(&self) -> Result<Target, Error> {
-        let (endpoint, region) = (self.endpoint()?, self.region()?);
+        let endpoint = self.endpoint()?;
+        let region = self.region()?;
         let name = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
         let is_virtual = self.variable(&[name]).map_or(Some(false), parse_switch);
         let is_virtual =

@@ -118,7 +118,8 @@ impl Connector {
         let host = uri.host().unwrap_or_default();
         let mut first_error = None;
         if let Some(path) = &self.ca_bundle {
-            let (client, stream) = (trusting(path)?, open().await?);
+            let client = trusting(path)?;
+            let stream = open().await?;
             match client.connect(stream, host).await {
                 Ok(stream) => return Ok(Stream::new(stream)),
                 Err(error) => first_error = Some(error),

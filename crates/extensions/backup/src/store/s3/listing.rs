@@ -137,7 +137,8 @@ impl S3 {
         query: Query<'_>,
         mut visit: impl FnMut(Page),
     ) -> Result<(), Error> {
-        let (mut cursor, mut seen) = (Cursor::Start, HashSet::new());
+        let mut cursor = Cursor::Start;
+        let mut seen = HashSet::new();
         loop {
             let encoded = query.encode(&cursor);
             let page = self.call(async |session| self.page(session, &encoded).await)?;
@@ -160,7 +161,8 @@ impl S3 {
     /// Requests one page, with retries.
     #[allow(clippy::disallowed_methods)] // The simulator has no S3 client.
     async fn page(&self, session: &Session, query: &str) -> Result<Page, BoxError> {
-        let (started, mut retries) = (tokio::time::Instant::now(), 0);
+        let started = tokio::time::Instant::now();
+        let mut retries = 0;
         loop {
             let request = session.listing_request(query).await?;
             let (error, is_transient) = match session.fetch(request).await {

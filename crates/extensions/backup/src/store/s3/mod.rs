@@ -103,7 +103,8 @@ impl S3 {
                 describe(error, &credentials)
             ))
         };
-        let (target, connector) = (self.target()?, self.connector()?);
+        let target = self.target()?;
+        let connector = self.connector()?;
         let builder = self.builder(&target, &connector, &credentials)?;
         let client = guards::build(builder).map_err(|error| invalid(&error))?;
         let http = HttpConnector::connect(&connector, &target.client_options());
@@ -237,7 +238,8 @@ impl Store for S3 {
     }
 
     fn list(&self, dir: &str, after: &str) -> Result<Vec<Object>, Error> {
-        let (prefix, offset) = (self.key_prefix(dir)?, self.path(after)?.to_string());
+        let prefix = self.key_prefix(dir)?;
+        let offset = self.path(after)?.to_string();
         let query = Query {
             prefix: &prefix,
             after: if after.is_empty() { "" } else { &offset },
@@ -246,7 +248,8 @@ impl Store for S3 {
         let mut found = Vec::new();
         self.each_page(query, |page| {
             found.extend(page.contents.iter().filter_map(|object| {
-                let (name, bytes) = (self.name(&prefix, &object.key)?, object.size);
+                let name = self.name(&prefix, &object.key)?;
+                let bytes = object.size;
                 // Some servers ignore the offset.
                 (*name > *after).then_some(Object { name, bytes })
             }));

@@ -77,7 +77,8 @@ impl Audits {
 
     /// Drops the audit in progress, because the chain has changed, and makes the next one due.
     pub fn restart(&mut self) {
-        (self.current, self.next) = (None, Duration::ZERO);
+        self.current = None;
+        self.next = Duration::ZERO;
     }
 }
 
@@ -99,7 +100,8 @@ impl Writer {
 
     /// Forgets the results of all listings.
     pub(super) fn invalidate_audit(&mut self) {
-        (self.audits.is_own, self.audits.has_newer_format) = (false, false);
+        self.audits.is_own = false;
+        self.audits.has_newer_format = false;
         self.audits.restart();
         self.upkeep.clear();
     }
@@ -137,7 +139,8 @@ impl Writer {
 
     /// Lists the end of the history, and continues from there if it is this cluster's.
     fn adopt_end(&mut self, round: &Round) -> Result<Verdict, Error> {
-        let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
+        let store = self.parts.store.as_ref();
+        let source = self.parts.source.as_ref();
         let end = (self.upkeep.damage).mark(History::list_end(store, round.lineage.history)?);
         let state = |chain: &Chain| (chain.head.map(|head| head.name), chain.base);
         let before = state(&self.chain);
@@ -169,7 +172,8 @@ impl Writer {
     pub(super) fn audit_while_stuck(&mut self) {
         let Some(lineage) = self.lineage else { return };
         let started = self.now();
-        let (store, source) = (self.parts.store.as_ref(), self.parts.source.as_ref());
+        let store = self.parts.store.as_ref();
+        let source = self.parts.source.as_ref();
         // The writer's own head must stay as the upload found it.
         let mut chain = Chain::default();
         let verdict = History::list_end(store, lineage.history)
@@ -208,8 +212,10 @@ impl Writer {
         let Some(mut audit) = self.audits.current.take() else {
             return Ok(());
         };
-        let (started, entered_at) = (self.now(), audit.trace.sequence());
-        let (store, group) = (self.parts.store.as_ref(), format::group_of(entered_at));
+        let started = self.now();
+        let entered_at = audit.trace.sequence();
+        let store = self.parts.store.as_ref();
+        let group = format::group_of(entered_at);
         let listed = History::list_group(store, audit.head.history, group);
         audit.took += self.now().saturating_sub(started);
         let mut part = match listed {
@@ -247,7 +253,8 @@ impl Writer {
     fn find_corrupt_manifest(&self, audit: &mut Audit, part: &History) -> Option<Name> {
         let mut chain = audit.trace.clone().advance(part).into_iter();
         while !audit.read_time.is_zero() {
-            let (name, started) = (chain.next()?, self.now());
+            let name = chain.next()?;
+            let started = self.now();
             let read = Manifest::read(self.parts.store.as_ref(), &name);
             let took = self.now().saturating_sub(started);
             audit.read_time = audit.read_time.saturating_sub(took);
@@ -284,8 +291,11 @@ impl Writer {
 
     fn finish_audit(&mut self, audit: Audit) {
         self.schedule_audit(audit.took);
-        (self.audits.failed_traces, self.audits.completed) = (0, audit.request);
-        let (chain, head, base) = (&mut self.chain, audit.head, audit.trace.base.copy());
+        self.audits.failed_traces = 0;
+        self.audits.completed = audit.request;
+        let chain = &mut self.chain;
+        let head = audit.head;
+        let base = audit.trace.base.copy();
         // A start stays due, because the database may lack the records after the head.
         if chain.base != Base::Missing {
             let before = (chain.base, chain.has_damaged_copy);
@@ -317,7 +327,8 @@ impl Writer {
     }
 
     fn oldest_time(&mut self) -> Option<Time> {
-        let (wall, uptime) = (self.parts.journal.now(), self.now());
+        let wall = self.parts.journal.now();
+        let uptime = self.now();
         let last_backup = self.chain.head.map(|head| head.name.time);
         (self.audits.window).start(last_backup, wall, uptime, self.parts.settings.retention)
     }

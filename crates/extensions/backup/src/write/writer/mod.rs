@@ -223,7 +223,8 @@ impl Writer {
     /// Abandons all uploads, because another member writes now.
     pub fn resign(&mut self) {
         self.abandon_uploads();
-        (self.lineage, self.chain) = (None, Chain::default());
+        self.lineage = None;
+        self.chain = Chain::default();
         self.copy_error = None;
         self.invalidate_audit();
     }
@@ -239,7 +240,9 @@ impl Writer {
             self.resign();
             self.lineage = Some(round.lineage);
         }
-        (self.was_copying, self.needs_round, self.began_at) = (false, false, self.now());
+        self.was_copying = false;
+        self.needs_round = false;
+        self.began_at = self.now();
         // Also if nothing has changed: the backup is only safe while the store still has it.
         match self.check_history(round)? {
             Verdict::Own => {}
@@ -285,7 +288,8 @@ impl Writer {
 
     /// Returns why the next backup must not be written without encryption, if it must not.
     fn objection(&self, round: &Round) -> Result<Option<&'static str>, Error> {
-        let (settings, store) = (&self.parts.settings, self.parts.store.as_ref());
+        let settings = &self.parts.settings;
+        let store = self.parts.store.as_ref();
         if !settings.may_object() {
             return Ok(None);
         }

@@ -97,10 +97,8 @@ impl Writer {
         let recipients = self.recipients()?;
         let capture = Capture::take(&self.parts.source)?;
         let (clock, _) = self.parts.journal.clocks().read();
-        let (manifest, revision) = (
-            self.manifest(Kind::Start, &round.lineage, &capture, clock, &recipients)?,
-            capture.point.revision,
-        );
+        let manifest = self.manifest(Kind::Start, &round.lineage, &capture, clock, &recipients)?;
+        let revision = capture.point.revision;
         self.next = Some(self.full_upload(manifest, capture, recipients)?);
         self.parts.journal.uploaded(revision);
         Ok(())
@@ -132,8 +130,8 @@ impl Writer {
                 dump_state(&capture.view)?,
             );
         }
-        let (mut earliest, mut undated_until) =
-            (head.name.time.add_micros(1), extract.undated_until);
+        let mut earliest = head.name.time.add_micros(1);
+        let mut undated_until = extract.undated_until;
         for (revision, time) in &mut extract.times {
             if *time < earliest.sub_micros(CLOCK_TOLERANCE_MICROS) {
                 undated_until = undated_until.max(manifest.end.revision.min(*revision));
@@ -155,8 +153,11 @@ impl Writer {
         );
         if self.is_copy_due(round, manifest.recipients) {
             // Its predecessor is filled in once the increment has an ID.
-            (manifest.kind, manifest.upload) = (Kind::Full, self.ids.id());
-            (manifest.previous, manifest.exact_from, manifest.dating) = (None, 0, dating);
+            manifest.kind = Kind::Full;
+            manifest.upload = self.ids.id();
+            manifest.previous = None;
+            manifest.exact_from = 0;
+            manifest.dating = dating;
             self.copy = Some(Copy {
                 upload: self.full_upload(manifest, capture, recipients)?,
                 bytes_since: 0,

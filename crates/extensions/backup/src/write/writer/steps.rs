@@ -53,7 +53,8 @@ impl Writer {
         self.was_copying = upload.manifest.kind == Kind::Start;
         let is_start = self.was_copying;
         let step = upload.step(&self.parts);
-        (self.is_stuck, self.stepped_at) = (step.is_err(), self.now());
+        self.is_stuck = step.is_err();
+        self.stepped_at = self.now();
         match step {
             Ok(Step::Stored(bytes)) => self.counts.uploaded_bytes += bytes,
             Ok(Step::Published(name)) => {

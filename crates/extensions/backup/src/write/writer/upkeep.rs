@@ -36,7 +36,8 @@ impl Upkeep {
     /// Forgets all work.
     pub fn clear(&mut self) {
         self.pruner.reset();
-        (self.sampled, self.sample_bytes) = ((None, ReadBack::default()), 0);
+        self.sampled = (None, ReadBack::default());
+        self.sample_bytes = 0;
     }
 
     pub fn has_sample(&self) -> bool {
@@ -64,7 +65,8 @@ impl Upkeep {
     /// Allows the next sample if it is due.
     pub fn start_sample(&mut self, now: Duration, interval: Duration) {
         if now >= self.next_sample && self.sampled.1.pending().is_some() {
-            (self.sample_bytes, self.next_sample) = (SAMPLE_BYTES, now + interval);
+            self.sample_bytes = SAMPLE_BYTES;
+            self.next_sample = now + interval;
         }
     }
 }
@@ -72,7 +74,8 @@ impl Upkeep {
 impl Writer {
     /// Runs one step of the pruner.
     pub(super) fn prune(&mut self) -> Result<(), Error> {
-        let (upkeep, store) = (&mut self.upkeep, self.parts.store.as_ref());
+        let upkeep = &mut self.upkeep;
+        let store = self.parts.store.as_ref();
         let reading = upkeep.pruner.reading();
         if let Err(error) = upkeep.pruner.step(store, &upkeep.damage) {
             self.fail_if_damaged(reading, &error)?;
@@ -84,7 +87,8 @@ impl Writer {
 
     /// Reads the next object of the newest chain.
     pub(super) fn sample(&mut self) -> Result<(), Error> {
-        let (started, reading) = (self.now(), self.upkeep.sampled.1.pending());
+        let started = self.now();
+        let reading = self.upkeep.sampled.1.pending();
         let result = self.upkeep.sampled.1.step(self.parts.store.as_ref());
         self.upkeep.next_sample += self.now().saturating_sub(started) * PAUSE_PER_DURATION;
         match result {

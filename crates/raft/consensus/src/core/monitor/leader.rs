@@ -140,13 +140,15 @@ impl Leader {
     }
 
     fn observe(&mut self, view: &View) {
-        let (log, is_paused) = (&view.raft.raft_log, self.paused_until.is_some());
+        let log = &view.raft.raft_log;
+        let is_paused = self.paused_until.is_some();
         let last = log.last_index();
         self.wal.tick(log.persisted, log.persisted < last);
         self.voters.retain(|id, _| view.is_other_voter(*id));
         let members = view.raft.prs().iter();
         for (id, progress) in members.filter(|(id, _)| view.is_other_voter(**id)) {
-            let (voter, lacks) = (self.voters.entry(*id).or_default(), progress.matched < last);
+            let voter = self.voters.entry(*id).or_default();
+            let lacks = progress.matched < last;
             let is_due = lacks && progress.state == ProgressState::Replicate;
             voter.wal.tick(progress.matched, is_due);
             if progress.matched > self.last_index {
@@ -201,7 +203,8 @@ impl Leader {
 
     /// Like [`Self::find_stall`], for this member's WAL. Some voter must be ahead of it and much faster.
     fn find_wal_stall(&self, view: &View) -> Option<Stall> {
-        let (own, decisive) = (self.wal.expected(), view.timeouts(DECISIVE_TIMEOUTS));
+        let own = self.wal.expected();
+        let decisive = view.timeouts(DECISIVE_TIMEOUTS);
         let is_faster = |it: &Voter| {
             let ticks = it.wal.expected().saturating_sub(1);
             // After a stall of all disks, the factor would take too long to reach.

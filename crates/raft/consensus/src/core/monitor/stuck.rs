@@ -46,7 +46,8 @@ impl Health {
             Type::MsgSnapshot => self.snapshot_index = message.get_snapshot().get_metadata().index,
             Type::MsgReadIndexResp => {
                 self.leader_commit = message.index;
-                (self.has_requested, self.link) = (false, Wait::default());
+                self.has_requested = false;
+                self.link = Wait::default();
             }
             _ => {}
         }
@@ -86,7 +87,8 @@ impl Health {
     /// A quorum has synced every committed entry, and the term of every leader. Only a minority can
     /// lack either.
     fn check_log(&mut self, view: &View) -> bool {
-        let (raft, persisted) = (view.raft, view.raft.raft_log.persisted);
+        let raft = view.raft;
+        let persisted = view.raft.raft_log.persisted;
         let follows = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID;
         let is_behind = persisted < raft.raft_log.committed
             || (raft.state != StateRole::Leader && persisted < self.leader_commit)
@@ -98,7 +100,9 @@ impl Health {
     /// Heartbeats keep arriving, so the leader has a quorum, but it neither counts this member's
     /// acknowledgements nor responds to its requests.
     fn check_link(&mut self, view: &View, actions: &mut Vec<Action>) -> bool {
-        let (raft, log, interval) = (view.raft, &view.raft.raft_log, view.query_interval());
+        let raft = view.raft;
+        let log = &view.raft.raft_log;
+        let interval = view.query_interval();
         let has_acknowledged = log.match_term(log.persisted, raft.term);
         // A leader responds to no read before the first commit of its term.
         let is_response_due = self.has_requested && raft.commit_to_current_term();
@@ -134,7 +138,8 @@ impl Health {
     /// Returns the voters that have been up to date for `timeouts` election timeouts while apply
     /// has stalled here.
     pub fn voters_applying_for(&self, view: &View, timeouts: u64) -> impl Iterator<Item = u64> {
-        let (peers, ticks) = (self.applying_since.iter(), view.timeouts(timeouts));
+        let peers = self.applying_since.iter();
+        let ticks = view.timeouts(timeouts);
         peers
             .filter(move |(id, since)| view.is_other_voter(**id) && view.now - **since >= ticks)
             .map(|(id, _)| *id)

@@ -61,8 +61,14 @@ fn peers_that_cannot_elect_a_leader_do_not_prevent_a_recovery() {
     let changes: [fn(&mut View); 4] = [
         |it| it.is_catching_up = true,
         |it| it.members[2].is_learner = true,
-        |it| (it.cluster_id, it.leader) = (1, 3),
-        |it| (it.id, it.leader) = (1, 2),
+        |it| {
+            it.cluster_id = 1;
+            it.leader = 3;
+        },
+        |it| {
+            it.id = 1;
+            it.leader = 2;
+        },
     ];
     for change in changes {
         let responses = [1, 3, 4].map(|id| running(id, 5, change));
@@ -72,7 +78,10 @@ fn peers_that_cannot_elect_a_leader_do_not_prevent_a_recovery() {
 
 #[test]
 fn a_dead_leader_that_a_peer_still_names_does_not_spend_the_flag() {
-    let learner = running(4, 4, |it| (it.leader, it.members[3].is_learner) = (1, true));
+    let learner = running(4, 4, |it| {
+        it.leader = 1;
+        it.members[3].is_learner = true;
+    });
     assert_eq!(verdict(4, &[learner]), Verdict::Force);
     let voter = [None, None, None, Some(running(4, 5, |it| it.leader = 1))];
     assert!(matches!(
@@ -103,7 +112,10 @@ fn a_member_with_an_incomplete_log_leaves_the_forcing_to_a_newer_complete_peer()
     assert!(!forces(3, |it| it.lacks_flag = true));
     assert!(forces(3, |it| it.applied = 10));
     assert!(forces(3, |it| (it.applied, it.is_catching_up) = (11, true)));
-    let beside_it = running(1, 3, |it| (it.applied, it.is_catching_up) = (11, true));
+    let beside_it = running(1, 3, |it| {
+        it.applied = 11;
+        it.is_catching_up = true;
+    });
     assert_eq!(verdict(3, &[beside_it]), Verdict::Force);
 }
 

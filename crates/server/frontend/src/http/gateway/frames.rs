@@ -82,7 +82,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             }
             match self.header().await? {
                 (OpCode::Data(kind), frame) if (kind == Data::Continue) == self.is_in_message => {
-                    (self.frame, self.is_in_message) = (Some(frame), true);
+                    self.frame = Some(frame);
+                    self.is_in_message = true;
                 }
                 (OpCode::Control(kind), mut frame)
                     if frame.is_final && frame.left <= MAX_CONTROL_BYTES =>
@@ -194,7 +195,8 @@ mod tests {
     fn protocol_violations_are_errors() {
         let unmasked = vec![0x81, 0];
         let nested = [masked(1, b""), masked(0x81, b"")].concat();
-        let (orphan, compressed) = (masked(0x80, b""), masked(0xc1, b""));
+        let orphan = masked(0x80, b"");
+        let compressed = masked(0xc1, b"");
         for input in [
             unmasked,
             nested,

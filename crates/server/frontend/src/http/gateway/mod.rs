@@ -82,7 +82,8 @@ impl<F: Frontend> Gateway<F> {
         if name.is_empty() || !(path.starts_with(PREFIX) || path.starts_with(BETA_PREFIX)) {
             return None;
         }
-        let (member, anonymous) = (self.services.member(), Caller::Anonymous);
+        let member = self.services.member();
+        let anonymous = Caller::Anonymous;
         // This rejection is final, so it is not for a member that cannot tell yet.
         if let Ok(()) | Err(api::Error::NoLeader) =
             member.authorize(&anonymous, Requirement::User).await
@@ -128,7 +129,8 @@ impl<F: Frontend> Gateway<F> {
         if lacks_leader || route.is_some_and(is_blocking) {
             body.set_blocking();
         }
-        let (method, headers) = (effective_method(request), request.headers());
+        let method = effective_method(request);
+        let headers = request.headers();
         let length = headers.get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
         let remote = crate::connection(request);
@@ -184,7 +186,8 @@ impl<F: Frontend> Gateway<F> {
         let broken = || Status::new(Code::Internal, "the route has no method or message type");
         let method = Rpc::of(route.method).ok_or_else(broken)?;
         let message = |name| self.schema.message(name).ok_or_else(broken);
-        let (request, response) = (message(route.request)?, message(route.response)?);
+        let request = message(route.request)?;
+        let response = message(route.response)?;
         let max = self.services.max_receive_bytes();
         let is_socket = matches!(body, RequestBody::Socket(_));
         let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max);

@@ -216,10 +216,12 @@ impl JsonResponse {
                 let rest = unsent.checked_sub(text.len());
                 *unsent = rest.filter(|rest| *rest > 0).ok_or_else(malformed)?;
             }
-            let (text, rest) = (text.into(), partial.unsent.unwrap_or(0));
+            let text = text.into();
+            let rest = partial.unsent.unwrap_or(0);
             return Ok((Piece { text, rest }, Position::Inside(partial)));
         }
-        let (unsent, renderer) = (partial.unsent, partial.renderer);
+        let unsent = partial.unsent;
+        let renderer = partial.renderer;
         renderer.finish(&mut text).map_err(|_| malformed())?;
         let next = match unsent {
             None => Position::End,

@@ -230,7 +230,8 @@ async fn write(
     let Some(reply) = replying(output, &mut replies, reply).await? else {
         return Ok(());
     };
-    let (mut body, mut kind) = (reply.into_body(), Data::Text);
+    let mut body = reply.into_body();
+    let mut kind = Data::Text;
     loop {
         let Some(next) = replying(output, &mut replies, next_data(&mut body)).await? else {
             return Ok(());

@@ -67,7 +67,8 @@ impl Session {
             )?),
         };
         private.send(&request(RequestUnion::CreateRequest(create)));
-        (watcher.source, watcher.confirmed) = (Source::Creating, 0);
+        watcher.source = Source::Creating;
+        watcher.confirmed = 0;
         self.creating.push_back(route);
         self.insert(watcher);
         Ok(())
@@ -81,7 +82,8 @@ impl Session {
             Ok(response) => response,
             Err(status) => return self.fail_over(status),
         };
-        let (route, header) = (response.watch_id, response.header.unwrap_or_default());
+        let route = response.watch_id;
+        let header = response.header.unwrap_or_default();
         self.note_header(header);
         if response.created {
             return self.on_created(response);
@@ -136,7 +138,8 @@ impl Session {
         let Some(watcher) = self.watchers.get(&route) else {
             return Ok(());
         };
-        let (known_id, requested_id) = (watcher.id, watcher.requested_id);
+        let known_id = watcher.id;
+        let requested_id = watcher.requested_id;
         if known_id.is_none() {
             self.creating_bytes -= create_size(watcher);
         }
@@ -157,7 +160,8 @@ impl Session {
         if known_id.is_none() {
             response.watch_id = id.unwrap_or(NO_WATCHER);
             if id.is_none() {
-                (response.canceled, response.cancel_reason) = (true, DUPLICATE_ID.to_owned());
+                response.canceled = true;
+                response.cancel_reason = DUPLICATE_ID.to_owned();
                 self.detach(route);
             }
             self.respond(&response);
@@ -186,7 +190,8 @@ impl Session {
         }
         response.watch_id = watcher.id.unwrap_or(NO_WATCHER);
         self.respond(&response);
-        (watcher.source, watcher.interest) = (Source::Canceled, None);
+        watcher.source = Source::Canceled;
+        watcher.interest = None;
         self.insert(watcher);
         Ok(())
     }

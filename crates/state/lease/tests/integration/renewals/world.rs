@@ -138,7 +138,8 @@ impl Leader {
         if self.applied == self.committed {
             return false;
         }
-        let (lessor, now) = (&mut self.leases.0, self.clock);
+        let lessor = &mut self.leases.0;
+        let now = self.clock;
         match self.log[self.applied] {
             Entry::Grant => drop(lessor.grant(&mut NoDatabase, ID, TTL as i64, now)),
             Entry::NewTerm(term) if term == self.term => {
@@ -280,7 +281,8 @@ impl World {
                 .iter()
                 .chain(&self.leaders[last].log)
                 .any(|it| matches!(it, Entry::Revoke(_)));
-        let (may_tick, may_arrive) = (self.now < MAX_SECONDS, self.renewals < rules.renewals);
+        let may_tick = self.now < MAX_SECONDS;
+        let may_arrive = self.renewals < rules.renewals;
         let may_grant = last > 0 && !self.leaders[last].log.contains(&Entry::Grant);
         let mut all = vec![
             (may_grant, Action::Grant),

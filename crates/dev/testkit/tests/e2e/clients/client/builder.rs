@@ -48,7 +48,8 @@ async fn enable_auth(client: &Client) {
         ..Default::default()
     };
     client.user_add(user).await.unwrap();
-    let (user, role) = ("root".into(), "root".into());
+    let user = "root".into();
+    let role = "root".into();
     let grant = pb::AuthUserGrantRoleRequest { user, role };
     client.user_grant_role(grant).await.unwrap();
     client.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
@@ -93,7 +94,8 @@ async fn connects_with_tls_and_a_password() {
         .unwrap();
     client.put(put("a", "1")).await.unwrap();
 
-    let (name, password) = ("root".into(), "pw".into());
+    let name = "root".into();
+    let password = "pw".into();
     let login = client.authenticate(pb::AuthenticateRequest { name, password });
     let client = builder
         .token(login.await.unwrap().token)

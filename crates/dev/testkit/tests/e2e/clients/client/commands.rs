@@ -55,7 +55,8 @@ fn a_lock_that_cannot_be_renewed_stops_the_command() {
 #[test]
 fn a_command_that_succeeds_without_its_lock_is_a_failure() {
     let (server, etcdctl) = server();
-    let (binary, endpoint) = (own::etcdctl(), server.endpoint());
+    let binary = own::etcdctl();
+    let endpoint = server.endpoint();
     let binary = binary.to_str().unwrap();
     let delete = [
         "lock",
@@ -137,7 +138,8 @@ fn a_command_that_cannot_start_is_reported_with_the_real_cause() {
 
 #[test]
 fn a_mirror_resumed_at_a_revision_keeps_its_prefix() {
-    let ((_source, from), (destination, to)) = (server(), server());
+    let (_source, from) = server();
+    let (destination, to) = server();
     to.ok(&["put", "size", "mine"]);
     to.ok(&["put", "app/end", "old"]);
     from.ok(&["put", "app/size", "1"]);

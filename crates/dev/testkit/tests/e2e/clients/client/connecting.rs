@@ -54,7 +54,8 @@ async fn a_token_that_expired_is_renewed() {
         ..Default::default()
     };
     client.user_add(user).await.unwrap();
-    let (user, role) = (root(), root());
+    let user = root();
+    let role = root();
     let grant = pb::AuthUserGrantRoleRequest { user, role };
     client.user_grant_role(grant).await.unwrap();
     client.auth_enable(pb::AuthEnableRequest {}).await.unwrap();

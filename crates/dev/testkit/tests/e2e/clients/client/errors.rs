@@ -59,7 +59,8 @@ fn theirs(etcdctl: &std::path::Path, endpoint: &str) -> (String, String) {
 async fn ours(endpoint: &str) -> (String, String) {
     let failures = Arc::new(FailureLog::default());
     let mut config = Config::new([endpoint]);
-    (config.max_receive_bytes, config.max_send_bytes) = (20, 20);
+    config.max_receive_bytes = 20;
+    config.max_send_bytes = 20;
     config.observer = failures.clone();
     let client = Client::new(config).await.unwrap();
     let client = client.with_timeout(Duration::from_millis(500));

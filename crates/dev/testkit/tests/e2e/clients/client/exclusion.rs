@@ -21,7 +21,9 @@ enum Recipe {
 }
 
 async fn acquire(recipe: Recipe, session: Session) -> Result<(), Error> {
-    let (client, lease, name) = (session.client(), session.lease(), "q".into());
+    let client = session.client();
+    let lease = session.lease();
+    let name = "q".into();
     match recipe {
         Recipe::Lock => session.lock("q").await.map(drop),
         Recipe::Election => client.election("q").campaign(&session, "").await.map(drop),
@@ -100,7 +102,8 @@ async fn an_observer_reports_each_true_leader_once() {
     };
     let compact = async || {
         set("other", "").await;
-        let (revision, physical) = (set("other", "").await, true);
+        let revision = set("other", "").await;
+        let physical = true;
         client
             .compact(pb::CompactionRequest { revision, physical })
             .await
@@ -135,9 +138,11 @@ async fn waiting_service_calls_outlive_their_token() {
     let server = start(&["--bcrypt-cost=4"]);
     enable_auth(&server);
     let mut config = Config::new([server.endpoint()]);
-    (config.user, config.password) = ("root".into(), "pw".into());
+    config.user = "root".into();
+    config.password = "pw".into();
     let root = Client::new(config).await.unwrap();
-    let (name, password) = ("root".to_owned(), "pw".to_owned());
+    let name = "root".to_owned();
+    let password = "pw".to_owned();
     let login = root.authenticate(pb::AuthenticateRequest { name, password });
     // This client cannot log in again, so it cannot hide an error by retrying.
     let mut config = Config::new([server.endpoint()]);

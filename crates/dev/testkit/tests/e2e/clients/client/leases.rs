@@ -16,7 +16,8 @@ async fn one_stream_keeps_thousands_of_leases_alive() {
     let keeper = client.lease_keeper();
     let mut granting = tokio::task::JoinSet::new();
     for id in 1..=LEASES {
-        let (client, keeper) = (client.clone(), keeper.clone());
+        let client = client.clone();
+        let keeper = keeper.clone();
         granting.spawn(async move {
             client
                 .lease_grant(pb::LeaseGrantRequest { id, ttl: 5 })

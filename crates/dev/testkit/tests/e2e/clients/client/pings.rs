@@ -41,7 +41,8 @@ fn slow_uplink(target: String) -> String {
 /// The cases run concurrently because each takes more than one ping interval.
 #[tokio::test(flavor = "multi_thread")]
 async fn pings_spare_a_slow_upload_but_detect_a_frozen_member() {
-    let (healthy, frozen) = (start(&[]), start(&[]));
+    let healthy = start(&[]);
+    let frozen = start(&[]);
     let slow = pinging_client(slow_uplink(healthy.endpoint())).await;
     let blocked = pinging_client(frozen.endpoint()).await;
     let busy = pinging_client(frozen.endpoint()).await;

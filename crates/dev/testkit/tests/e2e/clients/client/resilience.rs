@@ -92,7 +92,8 @@ fn long_running_commands_survive_each_member_freezing() {
 #[test]
 fn long_running_commands_log_in_again_when_their_token_is_rejected() {
     let builder = Server::builder(own::etcd()).arg("--bcrypt-cost=4");
-    let (mut server, destination) = (builder.start().unwrap(), Server::fresh(own::etcd()));
+    let mut server = builder.start().unwrap();
+    let destination = Server::fresh(own::etcd());
     enable_auth(&server);
     let etcdctl = server.etcdctl(own::etcdctl());
     let mut commands = Commands::start(&etcdctl, &destination);

@@ -193,7 +193,8 @@ fn expected(create: &pb::WatchCreateRequest, created_at: i64, history: &History)
 fn check(transcript: &Transcript, history: &History, context: &str) {
     let mut live = BTreeMap::new();
     for response in &transcript.responses {
-        let (id, revision) = (response.watch_id, response.header.unwrap().revision);
+        let id = response.watch_id;
+        let revision = response.header.unwrap().revision;
         if response.created {
             assert!(!response.canceled, "{context}: {response:?}");
             let watcher = expected(&transcript.creates[&id], revision, history);
@@ -219,10 +220,8 @@ fn check(transcript: &Transcript, history: &History, context: &str) {
             }
         }
         for event in &response.events {
-            let (watcher, kv) = (
-                live.get_mut(&id).expect(context),
-                event.kv.as_ref().unwrap(),
-            );
+            let watcher = live.get_mut(&id).expect(context);
+            let kv = event.kv.as_ref().unwrap();
             watcher.last_received = kv.mod_revision();
             assert_eq!(
                 watcher.remaining.pop(),
@@ -247,7 +246,8 @@ async fn run_seed(seed: u64) {
     let mut rng = Rng::new(seed);
     let mut server = Server::fresh(own::etcd());
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], &[]);
-    let (mut clients, mut history) = (proxy.clients(), History::new());
+    let mut clients = proxy.clients();
+    let mut history = History::new();
     for _ in 1..COMPACT_REVISION {
         history.insert(
             clients.put(KEYS[0], "v").await.unwrap(),

@@ -154,7 +154,8 @@ async fn unread_lists_take_bounded_memory_and_do_not_block_small_reads() {
     };
     let mut stalled = RawConnection::http2(&proxy.endpoint()).await.unwrap();
     for number in 0..REQUESTED {
-        let (path, request) = ("/etcdserverpb.KV/Range", list.encode_to_vec());
+        let path = "/etcdserverpb.KV/Range";
+        let request = list.encode_to_vec();
         stalled
             .call(2 * number + 1, path, Some(&request), true)
             .await
@@ -180,7 +181,8 @@ async fn unread_lists_take_bounded_memory_and_do_not_block_small_reads() {
         range_end: "big0".into(),
         ..list.clone()
     };
-    let (stream, request) = (2 * REQUESTED + 1, empty.encode_to_vec());
+    let stream = 2 * REQUESTED + 1;
+    let request = empty.encode_to_vec();
     let path = "/etcdserverpb.KV/Range";
     stalled
         .call(stream, path, Some(&request), true)
@@ -285,7 +287,8 @@ async fn a_new_watcher_gets_only_the_history_after_a_restore() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leasing_cache_does_not_serve_a_key_after_its_lease() {
     let (server, proxy) = start(&[], &["--experimental-leasing-prefix", "owners/"]);
-    let (mut clients, mut direct) = (proxy.clients(), Clients::new(&server.url()));
+    let mut clients = proxy.clients();
+    let mut direct = Clients::new(&server.url());
     let owned = async {
         while direct.get("owners/k", 0).await.unwrap().0.is_none() {
             clients.get("k", 0).await.unwrap();

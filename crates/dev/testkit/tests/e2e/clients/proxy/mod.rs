@@ -317,7 +317,8 @@ async fn proxy_hides_member_failures() {
         .unwrap();
     assert!(watcher.expect().await.created);
     clients.grant(7, 60).await.unwrap();
-    let (mut written, mut number) = (Vec::new(), 0);
+    let mut written = Vec::new();
+    let mut number = 0;
     for at in 0..3 {
         cluster.servers[at].kill();
         for _ in 0..10 {
@@ -331,7 +332,8 @@ async fn proxy_hides_member_failures() {
         }
         tokio::task::block_in_place(|| cluster.servers[at].restart()).unwrap();
     }
-    let (mut seen, mut last) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut last = 0;
     while seen.len() < written.len() {
         for event in watcher.expect().await.events {
             let kv = event.kv.unwrap();
@@ -360,7 +362,8 @@ async fn namespace_looks_like_a_whole_store() {
     let server = Server::fresh(own::etcd());
     let args = ["--namespace", "app/"];
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], &args);
-    let (mut inside, mut outside) = (proxy.clients(), server_clients(&server));
+    let mut inside = proxy.clients();
+    let mut outside = server_clients(&server);
     let everything = pb::WatchCreateRequest {
         range_end: vec![0].into(),
         ..Default::default()
@@ -442,7 +445,9 @@ async fn leased_keys_are_served_locally_and_never_stale() {
     let server = Server::fresh(real.clone());
     let args = ["--experimental-leasing-prefix", "owners/"];
     let start = |binary: &Path| Proxy::start(binary, Kind::Grpc, &[server.endpoint()], &args);
-    let (ours, theirs, second) = (start(&own::etcd()), start(&real), start(&own::etcd()));
+    let ours = start(&own::etcd());
+    let theirs = start(&real);
+    let second = start(&own::etcd());
     let mut clients = [ours.clients(), theirs.clients(), second.clients()];
     let key = || pb::RangeRequest {
         key: "k".into(),
@@ -464,7 +469,8 @@ async fn leased_keys_are_served_locally_and_never_stale() {
         key: key.to_owned().into(),
         ..Default::default()
     };
-    let (reader, mut direct) = (&mut clients[0], server_clients(&server));
+    let reader = &mut clients[0];
+    let mut direct = server_clients(&server);
     let owned = async {
         loop {
             reader.kv.range(range_of("free")).await.unwrap();
@@ -490,7 +496,8 @@ fn registered_proxies_list_each_other() {
     let server = Server::fresh(own::etcd());
     let args = ["--resolver-prefix", "proxies", "--resolver-ttl", "10"];
     let start = |binary: &Path| Proxy::start(binary, Kind::Grpc, &[server.endpoint()], &args);
-    let (ours, theirs) = (start(&own::etcd()), start(&real));
+    let ours = start(&own::etcd());
+    let theirs = start(&real);
     for proxy in [&ours, &theirs] {
         let client = proxy.etcdctl(&etcdctl);
         let both = || {
@@ -531,10 +538,8 @@ fn health_and_metrics_match_etcd() {
         names.collect::<Vec<_>>()
     };
     assert_eq!(families(&ours, "/metrics"), families(&theirs, "/metrics"));
-    let (own, all) = (
-        families(&ours, "/proxy/metrics"),
-        families(&theirs, "/proxy/metrics"),
-    );
+    let own = families(&ours, "/proxy/metrics");
+    let all = families(&theirs, "/proxy/metrics");
     let missing: Vec<_> = all.iter().filter(|name| !own.contains(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
@@ -589,7 +594,8 @@ async fn ordered_reads_never_go_back() {
         let found = proxy.clients().kv.range(request).await.unwrap();
         found.into_inner().kvs[0].mod_revision()
     };
-    let (mut seen_plain, mut newest_seen) = (Vec::new(), 0);
+    let mut seen_plain = Vec::new();
+    let mut newest_seen = 0;
     for nonce in 1..=20 {
         seen_plain.push(read(&plain, nonce).await);
         let seen = read(&ordered, nonce).await;

@@ -50,7 +50,8 @@ fn assert_accepts_peer(zone: &Zone, name: &str) {
         insecure_skip_verify: true,
         ..tls::TlsFiles::default()
     };
-    let (protocol, options) = (tls::Protocol::default(), tls::ClientOptions::default());
+    let protocol = tls::Protocol::default();
+    let options = tls::ClientOptions::default();
     let client = tls::ClientTls::new(&files, &protocol, options).unwrap();
     let get_version = async |from: Ipv4Addr| {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -102,7 +103,8 @@ fn members_with_absolute_names_are_replaced_as_the_check_promises() {
     let real = need!(interop::etcd(Version::V37));
     let zone = Zone::default().host_in_file("m.corp.test", Ipv4Addr::LOCALHOST);
     let names = need_kernel!(DnsServer::for_child_processes(&zone));
-    let (dir, wrapper) = (tempfile::tempdir().unwrap(), names.wrapper());
+    let dir = tempfile::tempdir().unwrap();
+    let wrapper = names.wrapper();
     let peer_flags = peer_tls(dir.path(), &[HOST]);
     let file = |name: &str| dir.path().join(name).display().to_string();
     let url = |port: &Port| format!("https://{HOST}:{}", port.number());

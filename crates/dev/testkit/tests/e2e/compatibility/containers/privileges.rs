@@ -51,7 +51,8 @@ fn root_with_few_capabilities_keeps_access_to_its_files() {
 
 /// Compiles `deny.c` in `dir`. Returns `None`, and reports a skip, if the kernel lacks seccomp.
 fn build_filter(dir: &Path) -> Option<PathBuf> {
-    let (source, deny) = (dir.join("deny.c"), dir.join("deny"));
+    let source = dir.join("deny.c");
+    let deny = dir.join("deny");
     std::fs::write(&source, include_str!("deny.c")).unwrap();
     let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
     assert!(

@@ -97,7 +97,8 @@ fn etcdctl_as_pid_1_exits_like_etcds() {
 fn etcdctl_as_pid_1_leaves_the_queue_of_a_lock() {
     need_kernel!(require_pid_namespaces());
     let server = Server::fresh(own::etcd());
-    let (ctl, endpoint) = (server.etcdctl(own::etcdctl()), server.endpoint());
+    let ctl = server.etcdctl(own::etcdctl());
+    let endpoint = server.endpoint();
     // The oldest key under the name holds the lock.
     ctl.ok(&["--command-timeout=60s", "put", "name/0", ""]);
     let wait_for_keys = |count: usize| {
@@ -123,7 +124,8 @@ fn etcdctl_as_pid_1_leaves_the_queue_of_a_lock() {
 fn interrupt_lock_waits(wrapper: &[&str], check: fn(ExitStatus, Signal) -> bool) {
     let server = Server::fresh(own::etcd());
     let dir = server.data_dir().to_str().unwrap();
-    let (db, copy) = (format!("{dir}/member/snap/db"), format!("{dir}/copy"));
+    let db = format!("{dir}/member/snap/db");
+    let copy = format!("{dir}/copy");
     let commands: [&[&str]; 6] = [
         &["defrag", "--timeout=0", "--data-dir", dir],
         &["check", "--timeout=0", dir],

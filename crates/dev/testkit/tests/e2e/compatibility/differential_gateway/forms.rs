@@ -294,10 +294,8 @@ fn sizes() -> Vec<Step> {
         steps.push(Step::post("kv/txn", "[".repeat(depth)));
     }
     for depth in [1, 10, 40, 100, 128, 130] {
-        let (open, close) = (
-            "{\"success\":[{\"request_txn\":".repeat(depth),
-            "}]}".repeat(depth),
-        );
+        let open = "{\"success\":[{\"request_txn\":".repeat(depth);
+        let close = "}]}".repeat(depth);
         steps.push(Step::post("kv/txn", format!("{open}{{}}{close}")));
     }
     for length in [

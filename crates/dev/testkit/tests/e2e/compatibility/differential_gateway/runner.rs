@@ -223,7 +223,8 @@ fn without_syntax_errors(mut line: String) -> String {
 
 fn without_spaces(line: &str) -> String {
     let mut out = String::new();
-    let (mut inside, mut escaped) = (false, false);
+    let mut inside = false;
+    let mut escaped = false;
     for char in line.chars() {
         if inside || char != ' ' || !line.starts_with('{') {
             out.push(char);

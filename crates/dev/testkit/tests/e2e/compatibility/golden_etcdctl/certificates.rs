@@ -30,7 +30,8 @@ fn write_files(dir: &Path) -> Vec<&'static str> {
     issuer.write(dir, "ca");
     let pair = issuer.issue(dir, "good", "good");
     let read = |path: &str| std::fs::read_to_string(path).expect("the file exists");
-    let (certificate, key) = (read(&pair.cert), read(&pair.key));
+    let certificate = read(&pair.cert);
+    let key = read(&pair.key);
     let other = KeyPair::generate_for(&PKCS_ED25519).expect("key generation succeeds");
     let request = CertificateParams::new(vec!["a".to_owned()])
         .and_then(|params| params.serialize_request(&other))

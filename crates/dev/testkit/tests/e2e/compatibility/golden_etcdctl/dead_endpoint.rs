@@ -53,7 +53,9 @@ fn dead_member_errors_match_etcd() {
                     // etcd's client stops at the dead member; see `several_endpoints`.
                     continue;
                 }
-                let (ours, real, normaliser) = (&ours, &real, &normaliser);
+                let ours = &ours;
+                let real = &real;
+                let normaliser = &normaliser;
                 scope.spawn(move || {
                     let expected =
                         scope.spawn(move || run_command(real, endpoints, line, normaliser));

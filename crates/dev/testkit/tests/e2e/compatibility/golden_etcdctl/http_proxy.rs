@@ -54,7 +54,8 @@ fn serve(client: TcpStream, server: Option<&str>, sender: &Sender<Vec<String>>) 
     };
     let mut server = TcpStream::connect(server)?;
     client.write_all(b"HTTP/1.1 200 OK\r\nVia: test\r\n\r\n")?;
-    let (mut from_server, mut to_client) = (server.try_clone()?, client.try_clone()?);
+    let mut from_server = server.try_clone()?;
+    let mut to_client = client.try_clone()?;
     std::thread::spawn(move || {
         let copied = io::copy(&mut from_server, &mut to_client);
         to_client.shutdown(Shutdown::Write).and(copied)

@@ -357,7 +357,8 @@ fn password_prompt_hides_its_input_without_stty() {
         return skip::skipped(&Skip::new("`script` (util-linux) is missing"));
     }
     let server = Server::fresh(own::etcd());
-    let (client, endpoint) = (own::etcdctl(), server.endpoint());
+    let client = own::etcdctl();
+    let endpoint = server.endpoint();
     let line = format!(
         "PATH=/none {} --endpoints={endpoint} user add w",
         client.display()
@@ -395,10 +396,8 @@ fn terminal_prompts_match_etcd() {
         assert!(shown.contains(want), "{shown}");
     };
     compare("txn -i", &transaction, "SUCCESS");
-    let (first, again) = (
-        "Password of w: ",
-        "Type password of w again for confirmation: ",
-    );
+    let first = "Password of w: ";
+    let again = "Type password of w again for confirmation: ";
     let matching = [(first, "secret"), (again, "secret")];
     compare("user add w", &[(first, "a"), (again, "b")], "different");
     compare("user add w", &[(first, "")], "password");

@@ -46,12 +46,14 @@ async fn commands_with_a_user_continue_past_a_dead_member_and_a_learner() {
     ];
     std::thread::scope(|scope| {
         for (line, want, code) in lines {
-            let (client, dead) = (&client, &dead);
+            let client = &client;
+            let dead = &dead;
             scope.spawn(move || {
                 // The live members must respond within the timeouts on a busy machine, too.
                 let flags = [login, "--dial-timeout=5s", "--command-timeout=60s"];
                 let output = client.run(flags.iter().chain(line));
-                let (out, err) = (output.out(), output.err());
+                let out = output.out();
+                let err = output.err();
                 assert!(out.contains(want), "{line:?}: {out}{err}");
                 let reports = |line: &str| line.starts_with("Failed") && line.contains(dead);
                 assert!(err.lines().any(reports), "{line:?}: {err}");

@@ -17,7 +17,8 @@ fn save(endpoint: &str, dir: &Path, dial_timeout: &str) -> Output {
 #[test]
 fn snapshot_save_gives_up_after_the_dial_timeout() {
     let dir = tempfile::tempdir().unwrap();
-    let (closed, silent) = (Port::reserve(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let closed = Port::reserve();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     for port in [closed.number(), silent.local_addr().unwrap().port()] {
         let output = save(&format!("127.0.0.1:{port}"), dir.path(), "200ms");
         assert_eq!(output.code, 5);
@@ -44,7 +45,8 @@ fn snapshot_save_gives_up_when_the_stream_stalls() {
         let saving = scope.spawn(|| save(&endpoint, dir.path(), "10s"));
         let (front, _) = wait::until(wait::TIMEOUT, || relay.accept().ok()).unwrap();
         let back = TcpStream::connect(server.endpoint()).unwrap();
-        let (mut requests, mut member) = (front.try_clone().unwrap(), back.try_clone().unwrap());
+        let mut requests = front.try_clone().unwrap();
+        let mut member = back.try_clone().unwrap();
         scope.spawn(move || io::copy(&mut requests, &mut member));
         io::copy(&mut (&back).take(FORWARDED_BYTES), &mut &front).unwrap();
         saving.join().unwrap()

@@ -63,7 +63,8 @@ async fn wait_for_admission(server: &Server, ca: &str, caller: &CertPair, accept
 #[tokio::test(flavor = "multi_thread")]
 async fn reloads_certificates_cas_and_crls() {
     let pki = Pki::new();
-    let (alice, mallory) = (pki.issue("alice"), pki.issue("mallory"));
+    let alice = pki.issue("alice");
+    let mallory = pki.issue("mallory");
     let next = Ca::new("next");
     let bob = next.issue(pki.path(), "bob", "bob");
     let crl = pki.issuer.revoke(pki.path(), "crl", &[]);
@@ -110,7 +111,8 @@ async fn reloads_certificates_cas_and_crls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn hung_files_block_neither_handshakes_nor_revocations_nor_a_stop() {
     let pki = Pki::new();
-    let (alice, mallory) = (pki.issue("alice"), pki.issue("mallory"));
+    let alice = pki.issue("alice");
+    let mallory = pki.issue("mallory");
     let ca = pki.issuer.write(pki.path(), "copy.crt");
     let crl = pki.issuer.revoke(pki.path(), "crl", &[]);
     let builder = pki.strict(&own::etcd());

@@ -47,10 +47,8 @@ fn normalize(response: &Response) -> String {
         }
     }
     let header = |name| response.header(name).unwrap_or_default();
-    let (kind, origin) = (
-        header("content-type"),
-        header("access-control-allow-origin"),
-    );
+    let kind = header("content-type");
+    let origin = header("access-control-allow-origin");
     format!("{} {kind:?} {origin:?} {body}", response.status)
 }
 

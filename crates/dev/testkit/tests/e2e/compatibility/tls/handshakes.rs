@@ -148,7 +148,8 @@ fn start_both(
     build: impl Fn(&std::path::Path) -> testkit::Builder,
     real: &std::path::Path,
 ) -> ServerPair {
-    let (mut ours, mut real) = (build(&own::etcd()).spawn(), build(real).spawn());
+    let mut ours = build(&own::etcd()).spawn();
+    let mut real = build(real).spawn();
     ours.wait_ready().unwrap();
     real.wait_ready().unwrap();
     ServerPair { ours, real }
@@ -403,7 +404,8 @@ async fn incomplete_handshakes_do_not_block_others() {
 
 #[test]
 fn peers_with_different_cas_cannot_connect() {
-    let (pki, other) = (Pki::new(), Pki::new());
+    let pki = Pki::new();
+    let other = Pki::new();
     let ports = [(); 2].map(|()| (Port::reserve(), Port::reserve()));
     let url = |port: &Port| format!("https://127.0.0.1:{}", port.number());
     let members = format!("m1={},m2={}", url(&ports[0].1), url(&ports[1].1));

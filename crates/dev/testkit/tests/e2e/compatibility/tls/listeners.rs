@@ -114,7 +114,8 @@ fn sockets_are_removed_with_the_server_and_replaced_after_a_crash() {
         .arg("--listen-metrics-urls=unix://m.sock")
         .start()
         .unwrap();
-    let (socket, scrape) = (server.home().join("a.sock"), server.home().join("m.sock"));
+    let socket = server.home().join("a.sock");
+    let scrape = server.home().join("m.sock");
     assert!(socket.exists() && scrape.exists());
     server.kill();
     assert!(socket.exists());

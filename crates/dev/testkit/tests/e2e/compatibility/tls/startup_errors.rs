@@ -51,8 +51,10 @@ fn invalid_files_and_flags_fail_startup_like_etcd() {
     let other = pki.issue("other");
     let [cert, key] = pki.server.server_flags("");
     let [peer_cert, peer_key] = pki.server.server_flags("peer-");
-    let (cert, key) = (cert.as_str(), key.as_str());
-    let (peer_cert, peer_key) = (peer_cert.as_str(), peer_key.as_str());
+    let cert = cert.as_str();
+    let key = key.as_str();
+    let peer_cert = peer_cert.as_str();
+    let peer_key = peer_key.as_str();
     let wrong_key = format!("--key-file={}", other.key);
     let garbage_key = format!("--key-file={garbage}");
     let garbage_cert = format!("--cert-file={garbage}");
@@ -102,9 +104,11 @@ fn invalid_files_and_flags_fail_startup_like_etcd() {
             let spawn = |configure: &Configure| configure(Server::builder(binary)).spawn();
             batch.iter().map(spawn).collect()
         };
-        let (ours, theirs) = (start(&own::etcd()), start(&real));
+        let ours = start(&own::etcd());
+        let theirs = start(&real);
         for (ours, theirs) in ours.into_iter().zip(theirs) {
-            let (ours, theirs) = (startup_failure(ours), startup_failure(theirs));
+            let ours = startup_failure(ours);
+            let theirs = startup_failure(theirs);
             assert_eq!(ours, theirs);
             assert_eq!(ours.0, Some(1), "{ours:?}");
         }

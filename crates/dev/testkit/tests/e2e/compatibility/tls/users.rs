@@ -8,7 +8,8 @@ use super::Pki;
 
 /// Runs commands as different users. Returns each result, with the endpoints masked.
 fn run_commands(pki: &Pki, server: &Server, etcdctl: &Etcdctl) -> Vec<String> {
-    let (root, alice) = (pki.issue("root"), pki.issue("alice"));
+    let root = pki.issue("root");
+    let alice = pki.issue("alice");
     let nameless = pki.issuer.issue(pki.path(), "nobody", "");
     let unknown = pki.issue("unknown");
     let mut transcript = Vec::new();

@@ -40,7 +40,8 @@ struct Stage {
 
 impl Stage {
     fn start(mut builder: Builder, is_etcd: bool, is_secure: bool) -> Self {
-        let (dir, issuer) = (tempfile::tempdir().unwrap(), Ca::new("authority"));
+        let dir = tempfile::tempdir().unwrap();
+        let issuer = Ca::new("authority");
         if is_secure {
             let [cert, key] = issuer.issue(dir.path(), "server", "").server_flags("");
             builder = builder.secure_clients().arg(cert).arg(key);
@@ -78,7 +79,8 @@ impl Stage {
         let tls = self.address.ca.as_ref().map_or("", |_| "+TLS");
         let mut running = JoinSet::new();
         for &transport in transports {
-            let (address, is_etcd) = (self.address.clone(), self.is_etcd);
+            let address = self.address.clone();
+            let is_etcd = self.is_etcd;
             running.spawn(async move {
                 let mut clients = Vec::new();
                 for scene in script(transport) {
@@ -127,7 +129,8 @@ async fn record(binary: &Path, is_etcd: bool, is_secure: bool) -> Recording {
 
 /// Describes the differences that the manual does not list, each with the scenes that show it.
 fn unlisted_differences(stele: &Recording, etcd: &Recording) -> Vec<String> {
-    let (listed, mut found) = (Listed::read(), BTreeMap::<_, Vec<&str>>::new());
+    let listed = Listed::read();
+    let mut found = BTreeMap::<_, Vec<&str>>::new();
     for (scene, ours) in stele {
         let theirs = &etcd[scene];
         let plain = etcd.get(&scene.replace("Json2", "Json11").replace("+TLS", ""));
@@ -147,7 +150,8 @@ fn unlisted_differences(stele: &Recording, etcd: &Recording) -> Vec<String> {
         }
     }
     let describe = |(values, scenes): ([&str; 3], Vec<&str>)| {
-        let (count, examples) = (scenes.len(), scenes[..scenes.len().min(4)].join(" ; "));
+        let count = scenes.len();
+        let examples = scenes[..scenes.len().min(4)].join(" ; ");
         format!("{}\n    in {count} scenes: {examples}", values.join(" | "))
     };
     found.into_iter().map(describe).collect()
@@ -155,7 +159,8 @@ fn unlisted_differences(stele: &Recording, etcd: &Recording) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_wire_differs_from_etcd_only_as_the_manual_lists() {
-    let (own, real) = (own::etcd(), need!(interop::etcd(Version::V37)));
+    let own = own::etcd();
+    let real = need!(interop::etcd(Version::V37));
     let (mut stele, stele_tls, mut etcd, etcd_tls) = tokio::join!(
         record(&own, false, false),
         record(&own, false, true),

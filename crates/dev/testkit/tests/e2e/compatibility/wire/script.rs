@@ -67,7 +67,8 @@ pub fn unary_calls(transport: Transport) -> Vec<Scene> {
 pub fn sizes(transport: Transport) -> Vec<Scene> {
     let mut scenes = Vec::new();
     for size in [10, 3_000, 40_000, 1_100_000] {
-        let (key, variant) = (key(transport, size), format!("of {size} bytes"));
+        let key = key(transport, size);
+        let variant = format!("of {size} bytes");
         let put = format!(r#"{{"key":"{key}","value":"{}"}}"#, value(size));
         let call = |method| Scene::call(transport, method, &variant);
         let steps = [Messages(1), Post("kv/put", put), Messages(2)];
@@ -86,7 +87,8 @@ pub fn sizes(transport: Transport) -> Vec<Scene> {
 /// Starts, feeds and ends each kind of stream.
 pub fn streams(transport: Transport) -> Vec<Scene> {
     let call = |method, variant| Scene::call(transport, method, variant);
-    let (idle, burst) = (watch(&key(transport, "idle")), key(transport, "burst"));
+    let idle = watch(&key(transport, "idle"));
+    let burst = key(transport, "burst");
     let compacted = r#"{"create_request":{"key":"a2V5","start_revision":1}}"#;
     let invalid = r#"{"create_request":{"key":"Yg==","range_end":"YQ=="}}"#;
     let put = Post("kv/put", format!(r#"{{"key":"{burst}"}}"#));

@@ -115,7 +115,8 @@ impl Transcript {
     }
 
     pub fn aspects(&self) -> Aspects {
-        let (mut aspects, mut order) = (Aspects::new(), Vec::new());
+        let mut aspects = Aspects::new();
+        let mut order = Vec::new();
         for event in &self.events {
             order.push(match event {
                 Event::Settings(settings) => {
@@ -164,7 +165,8 @@ impl Transcript {
 
     /// Records how the ends of chunks or frames relate to those of messages.
     fn add_boundaries(&self, aspects: &mut Aspects) {
-        let (mut cuts, mut offset) = (BTreeSet::new(), 0);
+        let mut cuts = BTreeSet::new();
+        let mut offset = 0;
         for event in &self.events {
             if let Event::Part(data) = event {
                 offset += data.len();

@@ -12,7 +12,8 @@ use super::{clients, eventually, put, until, until_leaderless};
 
 /// Grants the leases 1 to `count`, except for those that an election loses.
 async fn grant_all(server: &Server, count: i64, ttl: i64) {
-    let (clients, mut grants) = (clients(server), JoinSet::new());
+    let clients = clients(server);
+    let mut grants = JoinSet::new();
     for id in 1..=count {
         let mut clients = clients.clone();
         grants.spawn(async move { clients.grant(id, ttl).await });
@@ -112,7 +113,8 @@ async fn expiry_keeps_up_between_distant_members() {
 async fn lagging_follower_names_the_keys_of_a_lease_if_it_lacks_no_permissions() {
     let cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::syncs);
     let leader = cluster.leader().await;
-    let (leader, follower) = (&cluster.servers[leader], &cluster.servers[(leader + 1) % 3]);
+    let follower = &cluster.servers[(leader + 1) % 3];
+    let leader = &cluster.servers[leader];
     follower.syncs().hang("/member/snap/db");
     // The follower's apply stops at an auth change, which waits for the database.
     let change = async || {

@@ -94,7 +94,9 @@ async fn removal_of_one_of_two_members_survives_a_kill_of_both() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_that_never_had_the_data_serves_no_read_and_no_snapshot() {
-    let (client, peer, absent) = (Port::reserve(), Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
+    let absent = Port::reserve();
     let [own_url, absent_url] =
         [&peer, &absent].map(|port| format!("http://127.0.0.1:{}", port.number()));
     let mut server = Server::builder(own::etcd())

@@ -66,7 +66,8 @@ async fn put_that_is_refused_after_a_pause_never_applies() {
 async fn writes_whose_clients_have_left_are_withdrawn() {
     let mut cluster = without_quorum().await;
     let server = &cluster.servers[0];
-    let (mut writer, mut admin) = (clients(server), clients(server).cluster);
+    let mut writer = clients(server);
+    let mut admin = clients(server).cluster;
     let peer_urls = vec![format!("https://{}", server.peer_endpoint())];
     let update = pb::MemberUpdateRequest {
         id: super::status(server).await.header.unwrap().member_id,
@@ -124,7 +125,8 @@ async fn json_put_that_is_held_for_a_dead_leader_is_withdrawn() {
     })
     .await;
     // The loss of this read's messages makes the member hold its writes.
-    let (before, mut reader) = (failures(), clients(server));
+    let before = failures();
+    let mut reader = clients(server);
     tokio::spawn(async move { reader.revision().await });
     until("lost messages", async || failures() > before + 1).await;
 

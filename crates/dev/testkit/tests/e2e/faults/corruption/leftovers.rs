@@ -42,7 +42,8 @@ fn delete(key: &'static str, to_the_end: bool) -> Request {
 /// Sends one random change, and sometimes compacts at exactly its revision. etcd may reject either,
 /// or crash on its own leftovers.
 async fn change(clients: &mut Clients, rng: &mut Rng, lease: i64) {
-    let (key, other) = (rng.pick(&KEYS), rng.pick(&KEYS));
+    let key = rng.pick(&KEYS);
+    let other = rng.pick(&KEYS);
     let operations = match rng.below(9) {
         0 => vec![put(key, 0)],
         1 => vec![put(key, lease)],
@@ -130,10 +131,8 @@ async fn leftovers_are_not_corruption(real: &Path) {
         SEEDS
     };
     for seed in 0..seeds {
-        let (mut rng, context) = (
-            Rng::new(seed),
-            format!("{} with seed {seed}", real.display()),
-        );
+        let mut rng = Rng::new(seed);
+        let context = format!("{} with seed {seed}", real.display());
         let mut server = Server::builder(real)
             .args(&["--heartbeat-interval=10", "--election-timeout=100"])
             .start()

@@ -34,10 +34,8 @@ async fn with_an_older_log(others: PathBuf) -> Cluster {
     let mut leader = clients(&cluster.servers[0]);
     put(&mut leader, "filler", &filler()).await;
     let server = &mut cluster.servers[2];
-    let (log, saved) = (
-        server.data_dir().join("member/wal"),
-        server.home().join("older-wal"),
-    );
+    let log = server.data_dir().join("member/wal");
+    let saved = server.home().join("older-wal");
     server.stop();
     copy(&log, &saved);
     server.restart().unwrap();

@@ -18,7 +18,8 @@ const CAUGHT_UP: &str = "voting again";
 /// Rolls member 2 back to before a write that it has acknowledged. Returns whether it notices, which
 /// needs a leader that outlasts the restart.
 async fn roll_back(cluster: &mut Cluster) -> bool {
-    let (saved, server) = (tempfile::tempdir().unwrap(), &mut cluster.servers[2]);
+    let saved = tempfile::tempdir().unwrap();
+    let server = &mut cluster.servers[2];
     server.stop();
     copy(server.data_dir(), &saved.path().join("data"));
     server.restart().unwrap();
@@ -74,7 +75,8 @@ async fn reveal_loss(server: &Server, leader: u64) {
             commit: status.raft_index + 1000,
             ..Message::default()
         };
-        let (cluster, release) = (header.cluster_id, api::RELEASE);
+        let cluster = header.cluster_id;
+let release = api::RELEASE;
         let headers = format!(
             "X-Etcd-Cluster-ID: {cluster:x}\r\nX-Server-From: {leader:x}\r\nX-Server-Version: {release}\r\n\
              X-Min-Cluster-Version: 3.0.0\r\n"

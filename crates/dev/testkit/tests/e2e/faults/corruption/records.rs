@@ -333,7 +333,8 @@ async fn lose_the_healthy_follower(cluster: &mut Cluster, from: &str, to: &str) 
 async fn corrupt_records_go_with_their_list_to_a_member_that_the_quorum_needs() {
     let mut cluster = cluster_with_lagging_member(&own::etcd(), &own::etcd()).await;
     // The length of the value changes too, so that the record cannot even be decoded.
-    let (from, to) = (format!("\x0d{HEALTHY}"), format!("\x7f{CORRUPTED}"));
+    let from = format!("\x0d{HEALTHY}");
+    let to = format!("\x7f{CORRUPTED}");
     lose_the_healthy_follower(&mut cluster, &from, &to).await;
     assert_eq!(old_version(&cluster.servers[2]).await, Err(Code::DataLoss));
     cluster.servers[2].kill();

@@ -79,7 +79,8 @@ fn grpc_request(method: Method) -> Vec<u8> {
             pb::WatchRequest { request_union }.encode_to_vec()
         }
         Method::LeaseTimeToLive => {
-            let (id, keys) = (LEASE, true);
+            let id = LEASE;
+            let keys = true;
             pb::LeaseTimeToLiveRequest { id, keys }.encode_to_vec()
         }
         Method::Leader | Method::Observe => {
@@ -103,7 +104,8 @@ fn json_request(path: &str, token: Option<&str>) -> Vec<u8> {
         [KEY, PREFIX, ELECTION, "roll"].map(|it| BASE64_STANDARD.encode(it));
     // The top lists repeat the keys of slow requests, but not those of the console's.
     let is_console = path.starts_with("/console/");
-    let (key, end) = (if is_console { &key } else { &prefix }, "AA==");
+    let key = if is_console { &key } else { &prefix };
+    let end = "AA==";
     let range = json!({ "key": key, "range_end": end, "serializable": true });
     let mut body = json!({
         "key": key, "range_end": end, "serializable": true, "success": [{ "request_range": range }],
@@ -173,7 +175,8 @@ impl Call {
     }
 
     fn has_summary(&self) -> bool {
-        let (path, received) = (self.path.to_lowercase(), self.received.lock());
+        let path = self.path.to_lowercase();
+        let received = self.received.lock();
         // A gRPC message begins with its compression flag.
         let is_served = received.starts_with(b"\0") || received.starts_with(b"HTTP/1.1 200");
         // The console's list has the names of the keys, and is empty for a user who may read none.

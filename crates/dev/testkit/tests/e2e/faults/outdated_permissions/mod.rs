@@ -269,7 +269,8 @@ impl Identity {
 
 async fn assert_keys_keep_their_permissions(change: Change, has_failpoints: bool) {
     let setup = Setup::new(change, has_failpoints).await;
-    let (member, token) = (setup.member(), setup.token.as_deref());
+    let member = setup.member();
+    let token = setup.token.as_deref();
     let old = Identity::of(member);
     match &setup.spawns {
         Some(spawns) => spawns.arm(),

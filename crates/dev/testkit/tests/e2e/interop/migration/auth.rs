@@ -49,11 +49,13 @@ pub(super) async fn log_in(server: &Server, name: &str, password: &str) -> Crede
 async fn users_tokens_and_leases(version: Version) {
     let migration = need!(Migration::from(version));
     let cluster = migration.start_mixed(&[STABLE_LEADER]);
-    let (stele, old) = (&cluster.servers[0], &cluster.servers[1]);
+    let stele = &cluster.servers[0];
+    let old = &cluster.servers[1];
     if cluster.leader().await == 0 {
         cluster.move_leader(1).await;
     }
-    let (mut at_stele, mut at_old) = (writable(stele).await, writable(old).await);
+    let mut at_stele = writable(stele).await;
+    let mut at_old = writable(old).await;
     add_user(&mut at_stele, "root", "secret", "root").await;
     // Releases before 3.5 accept an empty password and an empty range.
     let password = if version < Version::V35 { "" } else { "pw" };

@@ -88,7 +88,8 @@ async fn routes_errors_and_metrics(version: Version) {
         post(server, &grant, "", &json!({"ID": 7, "TTL": 600})).0,
         200
     );
-    let (responses, mut metrics) = (probe(server, version), metric_types(server));
+    let responses = probe(server, version);
+    let mut metrics = metric_types(server);
 
     migration.to_stele(server);
     writable(server).await;
@@ -135,7 +136,8 @@ async fn keys_only_leases(server: &Server) -> Vec<Vec<i64>> {
     reads[0] = keys_only("k/a", "");
     reads[1].revision = revision - 1;
     reads[2].limit = 1;
-    (reads[3].sort_order, reads[3].sort_target) = (2, 3);
+    reads[3].sort_order = 2;
+    reads[3].sort_target = 3;
     let mut ranges = Vec::new();
     for read in reads.clone() {
         ranges.push(clients.kv.range(read).await.unwrap().into_inner());

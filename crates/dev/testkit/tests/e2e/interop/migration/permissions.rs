@@ -113,7 +113,8 @@ async fn assert_same_state(cluster: &Cluster) -> Vec<Bytes> {
         let revision = range.header.unwrap().revision;
         states.push((kvs, revision, roles.into_inner().roles));
     }
-    let (old, stele) = (&states[0], &states[1]);
+    let old = &states[0];
+    let stele = &states[1];
     for (old, stele) in old.0.iter().zip(&stele.0) {
         assert_eq!(old, stele);
     }
@@ -207,7 +208,8 @@ impl Random {
     /// accept. A role has at most six: Go before 1.19 sorts longer lists differently.
     async fn add_roles(&mut self, root: &mut Clients) {
         for (number, user) in USERS.iter().cycle().take(3 * USERS.len()).enumerate() {
-            let (user, role) = ((*user).to_owned(), format!("r{number}"));
+            let user = (*user).to_owned();
+            let role = format!("r{number}");
             add_role(root, &role).await.unwrap();
             for _ in 0..6 {
                 let kind = self.0.pick(&[Type::Read, Type::Write, Type::Readwrite]);
@@ -281,7 +283,8 @@ async fn random_requests_of_restricted_users(version: Version) {
         let at_old = session(&cluster, OLD, user).await;
         callers.extend([at_old.clone(), at_old, session(&cluster, STELE, user).await]);
     }
-    let (mut applied, mut denied) = (0, 0);
+    let mut applied = 0;
+    let mut denied = 0;
     for (alarm, count) in [(Some(Nospace), 120), (Some(Corrupt), 60), (None, 500)] {
         random.fill(&mut root).await;
         if let Some(alarm) = alarm {
@@ -411,7 +414,8 @@ async fn a_lagging_member_does_not_propose_with_a_revoked_permission() {
     let mut ann = session(&cluster, STELE, "ann").await;
 
     cluster.links().isolate(STELE, id, Cut::Stall);
-    let (name, role) = ("ann".to_owned(), "ann".to_owned());
+    let name = "ann".to_owned();
+    let role = "ann".to_owned();
     let revoke = pb::AuthUserRevokeRoleRequest { name, role };
     root.auth.user_revoke_role(revoke).await.unwrap();
     set_alarm(&mut root, Activate, Nospace).await;

@@ -114,7 +114,8 @@ async fn either_side_leads_during_a_replacement_without_the_flag() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs STELE_ETCD_3_0"]
 async fn members_of_3_0_are_replaced() {
-    let (old, minor) = (other_build("3.0").expect("STELE_ETCD_3_0"), "3.0");
+    let old = other_build("3.0").expect("STELE_ETCD_3_0");
+    let minor = "3.0";
     let mut cluster = exchange_snapshots(&Migration { old, minor }).await;
     for at in 1..3 {
         cluster.servers[at].stop();

@@ -64,7 +64,8 @@ impl Recipe {
 /// Starts two members of etcd 3.3 with such peer certificates. Their peer URLs have a host name,
 /// because a common name never matches an address.
 fn start(recipe: Recipe, dir: &Path) -> Result<[Server; 2], Skip> {
-    let (binary, flags) = (interop::etcd(Version::V33)?, recipe.issue(dir, "peer-")?);
+    let binary = interop::etcd(Version::V33)?;
+    let flags = recipe.issue(dir, "peer-")?;
     let peers = [("a", Port::reserve()), ("b", Port::reserve())];
     let url = |port: &Port| format!("https://localhost:{}", port.number());
     let members = peers
@@ -145,7 +146,8 @@ fn a_key_that_stele_cannot_load_is_not_safe_on_either_port() {
 
 #[test]
 fn good_certificates_pass_as_far_as_they_can_be_seen() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let mut servers = need!(start(GOOD, dir.path()));
     need!(GOOD.issue(other.path(), ""));
     let ca = |dir: &Path| format!("--peer-cacert={}", dir.join("ca.crt").display());
@@ -196,7 +198,8 @@ fn automatic_certificates_pass() {
 
 #[test]
 fn clients_that_stele_may_reject_get_a_warning() {
-    let (dir, weak) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let weak = tempfile::tempdir().unwrap();
     let flags = need!(GOOD.issue(dir.path(), ""));
     let builder = Server::builder(need!(interop::etcd(Version::V33))).secure_clients();
     let server = builder.args(&flags.each_ref().map(String::as_str)).spawn();
@@ -228,8 +231,10 @@ fn clients_that_stele_may_reject_get_a_warning() {
 fn an_unreachable_peer_url_is_unknown() {
     let server = Server::fresh(need!(interop::etcd(Version::V34)));
     let report = await_report(&server, &[], SAFE, &[["tls", "passed", "no member"]]);
-    let (id, closed) = (&report.0["members"][0]["id"], Port::reserve());
-    let (id, port) = (id.as_str().unwrap(), closed.number());
+    let id = &report.0["members"][0]["id"];
+    let closed = Port::reserve();
+    let id = id.as_str().unwrap();
+    let port = closed.number();
     ctl(
         &server,
         &format!("member update {id} --peer-urls=https://127.0.0.1:{port}"),

@@ -47,7 +47,8 @@ async fn a_learner_with_a_different_value_is_not_safe() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_whose_hash_cannot_be_had_is_not_called_equal() {
     let cluster = with_learner(&need!(interop::etcd(Version::V37)), &own::etcd()).await;
-    let (voter, closed) = (&cluster.servers[0], testkit::ports::Port::reserve());
+    let voter = &cluster.servers[0];
+    let closed = testkit::ports::Port::reserve();
     // The learner stays in sync over the connections that it opens itself.
     let report = await_report(voter, &[], SAFE, &[]);
     let id = report.0["members"][1]["id"].as_str().unwrap();
@@ -73,7 +74,8 @@ async fn a_learner_whose_hash_cannot_be_had_is_not_called_equal() {
 
 #[test]
 fn a_learner_that_has_not_started_is_not_called_equal() {
-    let (voter, unused) = (Server::fresh(own::etcd()), testkit::ports::Port::reserve());
+    let voter = Server::fresh(own::etcd());
+    let unused = testkit::ports::Port::reserve();
     let url = format!("http://127.0.0.1:{}", unused.number());
     ctl(
         &voter,

@@ -113,7 +113,8 @@ fn v2_write(server: &Server, method: &str, path: &str, body: &str) {
 
 /// Returns the revision, retrying during an election.
 async fn current_revision(server: &Server) -> i64 {
-    let (mut clients, start) = (Clients::new(&server.url()), Instant::now());
+    let mut clients = Clients::new(&server.url());
+    let start = Instant::now();
     loop {
         match clients.revision().await {
             Ok(revision) => return revision,
@@ -310,7 +311,8 @@ async fn under_load(old: &Path, newer: &Path, flag: &str, pending: usize) {
     assert_eq!(report.0["plan"]["order"].as_array().unwrap().len(), pending);
 
     let is_done = Arc::new(AtomicBool::new(false));
-    let (mut clients, done) = (Clients::new(&server.url()), Arc::clone(&is_done));
+    let mut clients = Clients::new(&server.url());
+    let done = Arc::clone(&is_done);
     let load = tokio::spawn(async move {
         for round in (0..).take_while(|_| !done.load(Ordering::Relaxed)) {
             // An election may fail any of these requests, which does not matter here.
@@ -387,7 +389,8 @@ async fn learners_go_first_and_unstarted_voters_are_not_safe() {
     let binary = need!(interop::etcd(Version::V35));
     let mut cluster = Cluster::start(&[&binary], &["--strict-reconfig-check=false"]);
     cluster.join(0, &binary, true).await;
-    let (voter, learner) = (&cluster.servers[0], &cluster.servers[1]);
+    let voter = &cluster.servers[0];
+    let learner = &cluster.servers[1];
     let report = await_report(
         voter,
         &[],

@@ -62,10 +62,8 @@ fn a_full_disk_and_a_partial_last_line_damage_no_record() {
         .set_len(HOLE_BYTES)
         .unwrap();
     let mut server = log.server(&["--audit-log-maxsize=2000"]).start().unwrap();
-    let (pid, original) = (
-        Pid::from_raw(server.pid().unwrap() as i32),
-        getrlimit(Resource::Fsize),
-    );
+    let pid = Pid::from_raw(server.pid().unwrap() as i32);
+    let original = getrlimit(Resource::Fsize);
     let current = Some(HOLE_BYTES + 300);
     prlimit(
         pid,
@@ -184,7 +182,8 @@ fn the_rotated_target_of_a_link_is_opened_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_root_creates_belong_to_the_user_of_the_member() {
     const USER: u32 = 65534;
-    let (mut log, data_dir) = (Log::new(), tempfile::tempdir().unwrap());
+    let mut log = Log::new();
+    let data_dir = tempfile::tempdir().unwrap();
     if chown(data_dir.path(), Some(USER), Some(USER)).is_err() {
         return;
     }

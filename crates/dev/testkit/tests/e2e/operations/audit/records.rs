@@ -12,7 +12,8 @@ use crate::operations::console::{Api, MutualTls};
 use crate::operations::enable_auth;
 
 async fn log_in(clients: &Clients, name: &str) -> (Clients, String) {
-    let (name, password) = (name.into(), "secret".into());
+    let name = name.into();
+    let password = "secret".into();
     let login = pb::AuthenticateRequest { name, password };
     let response = clients.clone().auth.authenticate(login).await;
     let token = response.unwrap().into_inner().token;
@@ -44,7 +45,8 @@ fn put_json(url: &str, args: &[&str]) {
 async fn changes_are_recorded_once_with_their_revisions() {
     let log = Log::new();
     let mut server = log.server(&[]).start().unwrap();
-    let (mut clients, etcdctl) = (Clients::new(&server.url()), server.etcdctl(own::etcdctl()));
+    let mut clients = Clients::new(&server.url());
+    let etcdctl = server.etcdctl(own::etcdctl());
     let revision = clients.put("a/1", "secret").await.unwrap();
     let record = log.expect(&json!({ "method": "Put", "via": "grpc", "key": "a/1", "result": "ok", "revision": revision }));
     assert!(record["remote"].as_str().unwrap().starts_with("127."));
@@ -122,12 +124,11 @@ async fn transactions_list_the_operations_that_ran() {
         .unwrap();
     log.expect(&json!({ "omitted_operations": 44, "revision": 4 }));
 
-    let (odd, long) = (&b"\"}\n\x1b\xff\\\xc3\xa9\xe2\x80\xae"[..], "x".repeat(600));
+    let odd = &b"\"}\n\x1b\xff\\\xc3\xa9\xe2\x80\xae"[..];
+    let long = "x".repeat(600);
     kv.txn(txn([put(odd), put(long.clone())])).await.unwrap();
-    let (odd, long) = (
-        r#""}\x0a\x1b\xff\x5cé\xe2\x80\xae"#,
-        format!(r"{}\[88 more bytes]", &long[..512]),
-    );
+    let odd = r#""}\x0a\x1b\xff\x5cé\xe2\x80\xae"#;
+    let long = format!(r"{}\[88 more bytes]", &long[..512]);
     log.expect(&json!({ "operations": [op("Put", odd), op("Put", &long)] }));
     assert!(!log.text().contains("secret"));
 }
@@ -139,7 +140,8 @@ async fn logins_denials_and_administration_name_the_user() {
         .server(&["--audit-log-exclude-users=ann,root"])
         .start()
         .unwrap();
-    let (mut anonymous, etcdctl) = (Clients::new(&server.url()), server.etcdctl(own::etcdctl()));
+    let mut anonymous = Clients::new(&server.url());
+    let etcdctl = server.etcdctl(own::etcdctl());
     enable_auth(&etcdctl);
     log.expect(&json!({ "method": "UserGrantRole", "target_user": "ann", "role": "app" }));
     log.expect(
@@ -259,7 +261,8 @@ fn the_console_is_recorded_like_grpc() {
 
 #[test]
 fn certificates_are_named_without_authentication() {
-    let (log, tls) = (Log::new(), MutualTls::new());
+    let log = Log::new();
+    let tls = MutualTls::new();
     let mut flags = tls.server_flags();
     flags.retain(|flag| *flag != "--client-cert-auth");
     flags.extend(["--enable-console", "--enable-console-edit"]);
@@ -344,7 +347,8 @@ async fn keys_that_nested_transactions_compare_are_recorded() {
 async fn a_denied_renewal_names_its_lease() {
     let log = Log::new();
     let server = log.server(&[]).start().unwrap();
-    let (mut clients, etcdctl) = (Clients::new(&server.url()), server.etcdctl(own::etcdctl()));
+    let mut clients = Clients::new(&server.url());
+    let etcdctl = server.etcdctl(own::etcdctl());
     for lease in [7, 8] {
         clients.grant(lease, 3600).await.unwrap();
     }

@@ -58,7 +58,8 @@ impl Operator {
             !words.any(|word| word.ends_with(":2379")),
             "not a test's member: {command}"
         );
-        let (etcdctl, path) = (own::etcdctl(), std::env::var("PATH").unwrap());
+        let etcdctl = own::etcdctl();
+        let path = std::env::var("PATH").unwrap();
         let mut shell = Command::new("bash");
         shell.args(["-c", command]).env_clear();
         shell.env(
@@ -135,7 +136,8 @@ fn a_learners_page_helps_with_tls_passwords_and_a_member_down() {
         variables: etcdctl.env.clone(),
     };
 
-    let (client, peer) = (Port::reserve(), Port::reserve());
+    let client = Port::reserve();
+    let peer = Port::reserve();
     add_learner(&etcdctl, &peer);
     let voter = operator(&cluster.servers[0]);
     voter.follow("has not started");
@@ -205,7 +207,8 @@ async fn slow_syncs_elections_and_lag() {
         return;
     }
     let cluster = start_cluster(3, &[], Builder::syncs);
-    let (slow, operator) = (&cluster.servers[0], Operator::at(&cluster.servers[1]));
+    let slow = &cluster.servers[0];
+    let operator = Operator::at(&cluster.servers[1]);
     let etcdctl = slow.etcdctl(own::etcdctl());
     slow.syncs().delay("wal", Duration::from_millis(300));
     cluster.move_leader(0).await;
@@ -313,13 +316,15 @@ async fn a_database_that_grows_and_nears_its_quota() {
     const QUOTA: u64 = 32 << 20;
     let quota = format!("--quota-backend-bytes={QUOTA}");
     let server = start_member(&[&quota, "--auto-defrag-interval=1s"]);
-    let (operator, mut clients) = (Operator::at(&server), Clients::new(&server.url()));
+    let operator = Operator::at(&server);
+    let mut clients = Clients::new(&server.url());
     let size = || {
         operator.api.ok("overview", json!({}))["size"]
             .as_u64()
             .unwrap()
     };
-    let (start, mut revision) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut revision = 0;
     let mut grow = async |bytes| {
         let key = format!("/it's $(big)/{revision}");
         revision = clients.put(&key, &"x".repeat(bytes)).await.unwrap();
@@ -359,9 +364,11 @@ async fn slow_watchers_and_a_mostly_empty_database() {
         return;
     }
     let server = start_member(&["--unsafe-no-fsync"]);
-    let (operator, mut clients) = (Operator::at(&server), Clients::new(&server.url()));
+    let operator = Operator::at(&server);
+    let mut clients = Clients::new(&server.url());
     let stalled = top::watch(&server, "/watched").await;
-    let (value, mut revision) = ("x".repeat(1 << 20), 0);
+    let value = "x".repeat(1 << 20);
+    let mut revision = 0;
     for _ in 0..270 {
         revision = clients.put("/watched", &value).await.unwrap();
     }
@@ -394,10 +401,8 @@ fn failing_backups() {
 
 /// Adds a record to the database of a stopped member, in place of that many writes.
 fn skip_to_revision(data_dir: &Path, revision: i64) {
-    let (fs, path) = (
-        std::sync::Arc::new(disk::RealFs),
-        data_dir.join("member/snap/db"),
-    );
+    let fs = std::sync::Arc::new(disk::RealFs);
+    let path = data_dir.join("member/snap/db");
     let db = bbolt::Db::open(fs, &path, bbolt::Options::default()).unwrap();
     let record = api::mvccpb::KeyValue {
         key: "latest".into(),
@@ -435,7 +440,8 @@ fn expiring_certificates_of_any_member() {
     if third_party::skip_if_missing(&["curl"]) {
         return;
     }
-    let (dir, issuer) = (tempfile::tempdir().unwrap(), Ca::new("authority"));
+    let dir = tempfile::tempdir().unwrap();
+    let issuer = Ca::new("authority");
     let left = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_hours(10 * 24 - 1);
     let pair = issuer.issue_with(dir.path(), "peer's file", "expiring", |params| {
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(left.as_secs());
@@ -470,7 +476,8 @@ fn a_prefix_at_its_limit_and_a_bad_limits_file() {
     }
     let limits = Limits::new("limits: [{prefix: /, depth: 1, max-keys: 1}]");
     let server = start_member(&[&limits.flag()]);
-    let (operator, etcdctl) = (Operator::at(&server), server.etcdctl(own::etcdctl()));
+    let operator = Operator::at(&server);
+    let etcdctl = server.etcdctl(own::etcdctl());
     retry(&etcdctl, &["put", "/it's $(full)/1", "v"]);
     assert!(
         operator

@@ -16,10 +16,8 @@ fn browser_script() -> Result<Command, Skip> {
             "the console's browser test needs {missing}"
         )));
     }
-    let (home, source) = (
-        cache::dir("console-browser"),
-        cache::workspace().join("crates/extensions/console"),
-    );
+    let home = cache::dir("console-browser");
+    let source = cache::workspace().join("crates/extensions/console");
     let copy = |from: &str, to: &str| std::fs::copy(source.join(from), home.join(to)).unwrap();
     if std::fs::read(home.join(".stamp")).ok()
         != std::fs::read(source.join("package-lock.json")).ok()
@@ -64,7 +62,8 @@ async fn every_page_works_in_chromium() {
     .concat();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
     let leader = cluster.leader().await;
-    let (read_only, killed) = ((leader + 1) % 3, (leader + 2) % 3);
+    let read_only = (leader + 1) % 3;
+    let killed = (leader + 2) % 3;
     cluster.servers[read_only].stop();
     cluster.servers[read_only].remove_arg("--enable-console-edit");
     cluster.servers[read_only].restart().unwrap();

@@ -49,10 +49,12 @@ impl Proxy {
 /// Plays a member's console, and reports the head of each request that it gets.
 fn mock_console() -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, (heads, received)) = (listener.local_addr().unwrap(), mpsc::channel());
+    let address = listener.local_addr().unwrap();
+    let (heads, received) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (mut stream, mut head) = (BufReader::new(stream.unwrap()), String::new());
+            let mut stream = BufReader::new(stream.unwrap());
+            let mut head = String::new();
             while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).unwrap() > 0 {}
             if heads.send(head).is_err() {
                 return;
@@ -77,7 +79,8 @@ fn forwards_only_the_consoles_own_requests_and_never_its_token() {
     }
     let (endpoint, received) = mock_console();
     let etcdctl = Etcdctl::new(own::etcdctl(), endpoint);
-    let (proxy, other) = (Proxy::start(&etcdctl, &[]), Proxy::start(&etcdctl, &[]));
+    let proxy = Proxy::start(&etcdctl, &[]);
+    let other = Proxy::start(&etcdctl, &[]);
     assert!(proxy.token.len() >= 32 && proxy.token != other.token);
     let port = proxy.address.strip_prefix("127.0.0.1:").unwrap();
     assert!(TcpStream::connect(format!("127.0.0.2:{port}")).is_err());
@@ -190,7 +193,9 @@ fn uses_the_certificate_and_the_user_of_etcdctl() {
     assert_eq!(names(&tree["children"], "name"), ["/app/", "/private/"]);
 
     let mut stream = TcpStream::connect(&root.address).unwrap();
-    let (host, token, length) = (&root.address, &root.token, (3 << 20) + 1);
+    let host = &root.address;
+    let token = &root.token;
+    let length = (3 << 20) + 1;
     let head = format!(
         "POST /console/api/put HTTP/1.1\r\nhost: {host}\r\nauthorization: Bearer {token}\r\ncontent-length: {length}\r\n\r\n"
     );

@@ -90,12 +90,15 @@ async fn children_are_ordered_by_size_across_pages() {
     }
     let builder = Server::builder(own::etcd()).args(&FLAGS);
     let server = builder.arg("--unsafe-no-fsync").start().unwrap();
-    let (api, mut clients) = (Api::new(&server), Clients::new(&server.url()));
+    let api = Api::new(&server);
+    let mut clients = Clients::new(&server.url());
     for number in 100..550 {
-        let (key, value) = (format!("/a/{number}"), "x".repeat(number / 50 * 100));
+        let key = format!("/a/{number}");
+        let value = "x".repeat(number / 50 * 100);
         clients.put(&key, &value).await.unwrap();
     }
-    let (mut children, mut from) = (Vec::new(), json!(""));
+    let mut children = Vec::new();
+    let mut from = json!("");
     while !from.is_null() {
         let request = json!({ "prefix": "/a/", "by_size": true, "from": from });
         let mut page = api.ok("children", request);

@@ -120,7 +120,8 @@ pub(super) struct MutualTls {
 
 impl MutualTls {
     pub fn new() -> Self {
-        let (dir, issuer) = (tempfile::tempdir().unwrap(), Ca::new("authority"));
+        let dir = tempfile::tempdir().unwrap();
+        let issuer = Ca::new("authority");
         let ca = issuer.write(dir.path(), "ca.crt");
         let [server, client] = ["server", "ann"].map(|name| issuer.issue(dir.path(), name, name));
         let mut server_flags = server.server_flags("").to_vec();

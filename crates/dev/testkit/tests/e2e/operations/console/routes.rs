@@ -95,7 +95,8 @@ fn users_see_and_change_only_what_their_roles_allow() {
     etcdctl.ok(&["put", "/registry/secrets/a", "hunter2"]);
     enable_auth(&etcdctl);
     let anonymous = Api::new(&server);
-    let (ann, root) = (anonymous.signed_in("ann"), anonymous.signed_in("root"));
+    let ann = anonymous.signed_in("ann");
+    let root = anonymous.signed_in("root");
     let routes =
         "overview children search value history changes put delete leases watchers top access";
     for route in routes.split(' ') {
@@ -183,7 +184,8 @@ fn the_value_of_a_secret_is_sent_only_when_revealed() {
     let server = Server::builder(own::etcd()).args(&FLAGS).start().unwrap();
     let api = Api::new(&server);
     let late_kind = json!({ "data": "hunter2".repeat(100), "kind": "Secret" });
-    let (compact, indented) = (late_kind.to_string(), format!("{late_kind:#}"));
+    let compact = late_kind.to_string();
+    let indented = format!("{late_kind:#}");
     for (key, value, is_secret) in [
         ("/registry/secrets/a", "hunter2", true),
         (
@@ -251,7 +253,8 @@ fn client_certificates_and_jwt_identify_users() {
     if third_party::skip_if_missing(&["curl"]) {
         return;
     }
-    let (dir, issuer) = (tempfile::tempdir().unwrap(), Ca::new("authority"));
+    let dir = tempfile::tempdir().unwrap();
+    let issuer = Ca::new("authority");
     let ca = issuer.write(dir.path(), "ca.crt");
     let [server_pair, ann, stranger] =
         ["server", "ann", "stranger"].map(|name| issuer.issue(dir.path(), name, name));
@@ -309,7 +312,8 @@ fn the_build_shows_in_the_log_the_metrics_the_console_and_the_migration_check() 
             .find_map(|line| line.strip_prefix(label))
             .unwrap()
     };
-    let (version, commit) = (line("Stele Version: "), line("Stele Commit: "));
+    let version = line("Stele Version: ");
+    let commit = line("Stele Commit: ");
 
     let fields = format!(r#""stele-version":"{version}","stele-commit":"{commit}""#);
     assert!(server.log().contains(&fields), "{}", server.log());

@@ -155,7 +155,8 @@ impl Hosts {
             std::thread::sleep(std::time::Duration::from_millis(200));
             None
         });
-        let (output, logs) = (last.1, self.shell.log_tails());
+        let output = last.1;
+        let logs = self.shell.log_tails();
         assert!(
             matched.is_some(),
             "{block}\nno {expected:?} in\n{output}\n{logs}"

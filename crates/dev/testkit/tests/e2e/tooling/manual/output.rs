@@ -49,7 +49,8 @@ impl Bindings {
 
     /// These bindings plus the line's new IDs, if the line matches.
     fn match_line(&self, expected: &str, actual: &str, varying: &[String]) -> Option<Self> {
-        let (expected, actual) = (words(expected), words(actual));
+        let expected = words(expected);
+        let actual = words(actual);
         if expected.len() != actual.len() {
             return None;
         }

@@ -50,8 +50,10 @@ impl Site {
 
     /// Starts a node. `store` is the first part of the section for etcd.
     fn start_node(&mut self, host: usize, store: &str) {
-        let (rest, sql) = (self.rest_port.number(), self.sql_port.number());
-        let (root, programs) = (self.hosts.root(host), &self.programs);
+        let rest = self.rest_port.number();
+        let sql = self.sql_port.number();
+        let root = self.hosts.root(host);
+        let programs = &self.programs;
         let root = root.display();
         let config = format!(
             "scope: demo
@@ -92,7 +94,8 @@ postgresql:
 
     /// Writes on the primary, and returns the time at which its server started.
     fn write(&mut self) -> String {
-        let (programs, port) = (&self.programs, self.sql_port.number());
+        let programs = &self.programs;
+        let port = self.sql_port.number();
         let psql = format!(
             "{programs}/psql -qAt -h 127.0.0.1 -p {port} -U postgres \
              -c 'select txid_current() * 0, pg_postmaster_start_time()'"

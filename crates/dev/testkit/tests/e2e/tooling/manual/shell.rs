@@ -34,8 +34,10 @@ pub struct Shell {
 impl Shell {
     pub fn start() -> Self {
         let root = TempDir::with_prefix("stele-manual-").expect("a temporary directory");
-        let (client_port, peer_port) = (Port::reserve(), Port::reserve());
-        let (bin, work) = (root.path().join("bin"), root.path().join("work"));
+        let client_port = Port::reserve();
+        let peer_port = Port::reserve();
+        let bin = root.path().join("bin");
+        let work = root.path().join("work");
         fs::create_dir(&bin).unwrap();
         fs::create_dir(&work).unwrap();
         let wrapper =

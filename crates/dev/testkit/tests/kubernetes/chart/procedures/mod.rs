@@ -177,12 +177,14 @@ impl Load {
 
 /// Changes the number of replicas, and returns the members' IDs.
 fn scale(runner: &Runner, from: usize, to: usize) -> Vec<String> {
-    let ([up], [remove, down]) = (manual("Scale up"), manual("Scale down"));
+    let [up] = manual("Scale up");
+    let [remove, down] = manual("Scale down");
     let replicas = format!("replicas={to}");
     let staying: Vec<String> = (0..to).map(pod_name).collect();
     let down = down.replace("etcd-0 etcd-1 etcd-2", &staying.join(" "));
     let down = down.replace("replicas=3", &replicas);
-    let (remove, down) = (with_ctl(&remove), with_ctl(&down));
+    let remove = with_ctl(&remove);
+    let down = with_ctl(&down);
     for ordinal in (to..from).rev() {
         let too_early = retry(runner, &down);
         assert!(too_early.contains(NOT_SCALED), "{too_early}");
@@ -270,7 +272,8 @@ fn failed_installation_is_repaired_by_deleting_pods() {
 
 /// Calls `lose`, and waits until the pod is a voter with a new ID.
 fn assert_replaces_itself(runner: &Runner, ordinal: usize, lose: impl FnOnce()) {
-    let (pod, old) = (pod_name(ordinal), wait_for_voters(runner, 3));
+    let pod = pod_name(ordinal);
+    let old = wait_for_voters(runner, 3);
     let start = Instant::now();
     lose();
     eventually("a voter with a new ID", || {

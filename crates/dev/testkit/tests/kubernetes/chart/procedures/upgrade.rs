@@ -53,7 +53,8 @@ fn released_chart_upgrades_in_place_and_grows_its_volumes() {
     isolated(|| {
         let runner = Runner::start(&tools);
         install_released_chart(&runner);
-        let (members, identity) = (wait_for_voters(&runner, 3), retry(&runner, IDENTITY));
+        let members = wait_for_voters(&runner, 3);
+        let identity = retry(&runner, IDENTITY);
         // The pods get today's image, and the shutdown delay although the reused values lack it.
         let mut spec = pod_spec(&runner);
         let image = &mut spec["containers"][0]["image"];

@@ -34,7 +34,8 @@ pub fn volume(node: &Path, claim: &Value) -> PathBuf {
 /// Writes the script `node/POD`, which runs its arguments in the pod's container. Returns the
 /// container's own command line.
 pub fn prepare(node: &Path, ordinal: usize, pod: &Value, get: Get) -> Vec<String> {
-    let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+    let spec = &pod["spec"];
+    let container = &pod["spec"]["containers"][0];
     assert_eq!(items(&spec["containers"]).len(), 1);
     assert_eq!(spec["initContainers"], Value::Null);
     assert_eq!(spec["enableServiceLinks"], false);

@@ -52,7 +52,8 @@ impl Kubelet {
     fn run_to_completion(&mut self, pod: &Value) {
         assert_eq!(pod["spec"]["restartPolicy"], "Never");
         let node = Arc::clone(&self.node);
-        let (dir, name) = (node.dir.path(), text(&pod["metadata"]["name"]));
+        let dir = node.dir.path();
+        let name = text(&pod["metadata"]["name"]);
         let command = container::prepare(dir, self.ordinal, pod, &mut |path| self.get(path));
         let log = File::create(dir.join(format!("{name}.log"))).unwrap();
         let exit = spawn(&dir.join(name), &command, log).wait().unwrap();
@@ -124,7 +125,8 @@ impl Kubelet {
             if !is_alive || process.try_wait().unwrap().is_some() {
                 terminate(process, pod);
                 node.restarts.fetch_add(1, Ordering::Relaxed);
-                (*process, probes) = (self.start(&command), Probes::new(pod, self.ordinal));
+                *process = self.start(&command);
+                probes = Probes::new(pod, self.ordinal);
             }
             drop(slot);
             let is_ready = probes.readiness.has_passed;
@@ -149,7 +151,8 @@ impl Kubelet {
 
     /// Returns the pod's DNS name, which resolves if a headless service publishes it while unready.
     fn publish_name(&mut self, pod: &Value, address: &str) -> String {
-        let (host, domain) = (&pod["spec"]["hostname"], &pod["spec"]["subdomain"]);
+        let host = &pod["spec"]["hostname"];
+        let domain = &pod["spec"]["subdomain"];
         let service = &self.get(&format!("services/{}", text(domain)))["spec"];
         let mut selector = service["selector"].as_object().into_iter().flatten();
         let is_published = service["clusterIP"] == "None"
@@ -274,7 +277,10 @@ impl Probe {
         if Instant::now() >= self.due {
             self.due = Instant::now() + seconds(&self.spec["periodSeconds"]);
             match self.status() {
-                Ok(status) if &status == b"200" => (self.failures, self.has_passed) = (0, true),
+                Ok(status) if &status == b"200" => {
+                    self.failures = 0;
+                    self.has_passed = true;
+                }
                 _ => self.failures += 1,
             }
         }
@@ -284,7 +290,8 @@ impl Probe {
     }
 
     fn status(&self) -> io::Result<[u8; 3]> {
-        let (host, path) = (&self.endpoint, text(&self.spec["httpGet"]["path"]));
+        let host = &self.endpoint;
+        let path = text(&self.spec["httpGet"]["path"]);
         let mut stream = TcpStream::connect(host)?;
         stream.set_read_timeout(Some(seconds(&self.spec["timeoutSeconds"])))?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");

@@ -82,7 +82,8 @@ impl Runner {
         let service = "etcd.default.svc.cluster.local";
         node.dns.lock().set(service, Some(&network::address(0)));
         let spawn = |ordinal, run: fn(Kubelet)| {
-            let (node, api) = (Arc::clone(&node), api.connect());
+            let node = Arc::clone(&node);
+            let api = api.connect();
             std::thread::spawn(move || run(Kubelet { node, api, ordinal }))
         };
         let mut kubelets = vec![spawn(0, Kubelet::run_tests)];

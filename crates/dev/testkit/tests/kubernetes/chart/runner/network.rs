@@ -63,7 +63,8 @@ fn unshare() -> Command {
         format!("ip link add name pods up type bridge; ip address add {HOST}/24 dev pods"),
     ];
     for ordinal in 0..MAX_PODS {
-        let (pod, address) = (namespace(ordinal), address(ordinal));
+        let pod = namespace(ordinal);
+        let address = address(ordinal);
         script.push(format!(
             "ip netns add {pod}
              ip link add name {pod} up master pods type veth peer name eth0 netns {pod}
