@@ -68,6 +68,23 @@ struct Unpersisted {
     submitted_at: u64,
 }
 
+/// A leader's wait for a quorum to confirm it.
+#[derive(Debug)]
+struct Doubt {
+    /// The context of the read that tests the leadership.
+    context: u64,
+    /// The tick at which the leader stops waiting.
+    until: u64,
+}
+
+/// The reading back of evicted entries for the apply thread.
+#[derive(Clone, Copy, Debug)]
+enum ReadBack {
+    /// A read may begin from this tick on.
+    AllowedFrom(u64),
+    InFlight,
+}
+
 /// The state that only a leader has. It ends with the leadership.
 #[derive(Debug, Default)]
 struct LeaderState {
@@ -75,9 +92,8 @@ struct LeaderState {
     retained: BTreeMap<u64, Retention>,
     /// The flow control state of each follower.
     flows: BTreeMap<u64, Flow>,
-    /// The context of the read that the leader awaits, and the tick at which it stops waiting; see
-    /// [`Core::doubt_leadership`].
-    confirmation: Option<(u64, u64)>,
+    /// See [`Core::doubt_leadership`].
+    doubt: Option<Doubt>,
     rounds: Rounds,
     /// See [`Core::is_paused`].
     is_paused: bool,
@@ -92,8 +108,10 @@ pub struct Core {
     ticks: u64,
     /// The leadership that was last reported.
     leadership: Leadership,
-    /// The election timeout in ticks, and the (role, term, leader) it was drawn for.
-    election_timeout: (usize, (StateRole, u64, u64)),
+    /// The randomized election timeout in ticks.
+    election_timeout: usize,
+    /// The leadership for which that timeout was drawn.
+    timeout_drawn_for: Option<Leadership>,
     /// The latest term, vote and commit index from `raft`.
     hard_state: HardState,
     /// Whether the commit index in `hard_state` is not yet part of a persist job.
@@ -125,8 +143,8 @@ pub struct Core {
     /// The tick until which [`Core::has_or_expects_leader`] holds without a leader.
     expects_leader_until: u64,
     reads: Reads,
-    /// A leader that was reported as unreachable and has sent nothing since; 0 if none.
-    unreachable_leader: u64,
+    /// A leader that was reported as unreachable and has sent nothing since.
+    unreachable_leader: Option<u64>,
     /// Whether a leader has been known since startup.
     has_seen_leader: bool,
     /// The term whose first commit was reported.
@@ -134,14 +152,13 @@ pub struct Core {
     /// Index of the last applied conf change, or of the snapshot that set the current
     /// configuration.
     conf_index: u64,
-    /// The tick from which entries to apply may be read back; `u64::MAX` while a read is in flight.
-    read_back_at: u64,
+    read_back: ReadBack,
     /// For each follower whose entries are being read back, the tick from which that read counts as
     /// hung. A read outlasts the term that began it.
     read_deadlines: BTreeMap<u64, u64>,
     campaign_wanted: bool,
-    /// The term whose leader counts on entries that this member has lost; 0 if none.
-    lost_in_term: u64,
+    /// The term whose leader counts on entries that this member has lost.
+    lost_in_term: Option<u64>,
     responses: Responses,
     /// Set while the member recovers from an incomplete log.
     catch_up: Option<CatchUp>,
@@ -183,7 +200,8 @@ impl Core {
             rng: Rng::new(config.seed ^ Rng::new(config.id).bits()),
             ticks: 0,
             leadership,
-            election_timeout: (0, (StateRole::Leader, 0, 0)),
+            election_timeout: 0,
+            timeout_drawn_for: None,
             hard_state,
             commit_unsaved: false,
             commit_saved_at: 0,
@@ -214,14 +232,14 @@ impl Core {
             forward_at: 0,
             transfer_term: 0,
             expects_leader_until: 0,
-            unreachable_leader: 0,
+            unreachable_leader: None,
             has_seen_leader: false,
             committed_term: 0,
             conf_index: start.conf_index.max(start.snapshot.index),
-            read_back_at: 0,
+            read_back: ReadBack::AllowedFrom(0),
             read_deadlines: BTreeMap::new(),
             campaign_wanted: false,
-            lost_in_term: 0,
+            lost_in_term: None,
             responses: Responses::default(),
             catch_up: start
                 .incomplete_log
@@ -250,15 +268,14 @@ impl Core {
         self.ticks += 1;
         // The monitor comes first, so that a pause begins and ends with this tick's heartbeats.
         self.tick_monitor();
-        if !self.is_paused() && (self.node.raft.state == StateRole::Leader || self.may_campaign()) {
+        let has_timer = self.node.raft.state == StateRole::Leader || self.may_campaign();
+        if has_timer && !self.is_paused() {
             self.extend_timer();
             self.node.tick();
             self.track_role();
         }
         if let Some(leader) = &mut self.leader {
-            leader
-                .confirmation
-                .take_if(|(_, until)| self.ticks >= *until);
+            leader.doubt.take_if(|doubt| self.ticks >= doubt.until);
         }
         self.tick_catch_up();
         self.update_retained();
@@ -312,7 +329,7 @@ impl Core {
     /// Reports that messages to member `id` were lost.
     pub fn report_unreachable(&mut self, id: u64) {
         if id == self.node.raft.leader_id {
-            self.unreachable_leader = id;
+            self.unreachable_leader = Some(id);
         }
         self.monitor.lost(id, self.ticks);
         self.node.report_unreachable(id);
@@ -336,14 +353,7 @@ impl Core {
         let mut ready = None;
         let mut snapshot = None;
         let mut messages = Vec::new();
-        while self
-            .unpersisted
-            .front()
-            .is_some_and(|job| job.number <= number)
-        {
-            let Some(job) = self.unpersisted.pop_front() else {
-                break;
-            };
+        while let Some(job) = self.unpersisted.pop_front_if(|job| job.number <= number) {
             debug_assert!(
                 ready < Some(job.number) && job.number <= job.ready,
                 "Readies complete in order"
@@ -576,10 +586,9 @@ impl Core {
     /// waiting for room in the apply window, or a campaign or a proposal is waiting for entries to
     /// be applied.
     pub fn wants_applied(&self) -> bool {
-        self.campaign_wanted
-            || !self.conf_changes.is_empty()
-            || self.proposals.has_delayed()
-            || self.window.delivered() < self.committable()
+        let has_waiting_proposal = !self.conf_changes.is_empty() || self.proposals.has_delayed();
+        let has_undelivered = self.window.delivered() < self.committable();
+        self.campaign_wanted || has_waiting_proposal || has_undelivered
     }
 
     /// Creates or drops the leader's state, after anything that can change the role.
@@ -625,10 +634,10 @@ impl Core {
     /// reached the storage, or `raft` could overlook a conf change among them.
     fn may_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        self.catch_up.is_none()
-            && log.applied + 1 >= log.first_index()
-            && log.committed < log.unstable.offset
-            && (!self.sole_voter() || log.persisted >= log.last_index())
+        let is_writing_snapshot = log.applied + 1 < log.first_index();
+        let has_stored_commits = log.committed < log.unstable.offset;
+        let would_win_unsynced = self.sole_voter() && log.persisted < log.last_index();
+        self.catch_up.is_none() && !is_writing_snapshot && has_stored_commits && !would_win_unsynced
     }
 
     /// Returns whether a change of term or vote is not durable yet.

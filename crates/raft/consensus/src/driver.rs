@@ -16,8 +16,8 @@ use crate::log_reader::LogReaders;
 use crate::log_thread::LogThread;
 use crate::status::SharedStatus;
 use crate::{
-    Apply, Clock, ConfChangeError, Config, Core, Events, Job, Output, Persist, ReadSink, Role,
-    StepError, Stopped, Transport,
+    Apply, Clock, ConfChangeError, Config, Core, Events, Job, Output, Persist, ReadSink, Retained,
+    Role, StepError, Stopped, Transport,
 };
 
 /// Minimum interval between log lines about rejected messages.
@@ -51,8 +51,8 @@ pub(crate) struct Driver {
     rejected: u64,
     /// Index of the last local snapshot.
     snapshot_index: u64,
-    /// The WAL retains the entries after this index.
-    retained_after: (u64, bool),
+    /// What the WAL was last told to retain.
+    retained: Retained,
     /// When a rejected message was last logged.
     rejection_logged_at: Option<Instant>,
 }
@@ -86,7 +86,7 @@ impl Driver {
             heartbeats: HashMap::new(),
             rejected: 0,
             snapshot_index: 0,
-            retained_after: (u64::MAX, false),
+            retained: Retained::Nothing,
             rejection_logged_at: None,
         }
     }
@@ -179,20 +179,19 @@ impl Driver {
 
     /// Keeps a local snapshot from releasing the WAL segments that a follower needs.
     fn update_retention(&mut self) {
-        let needed = Some(self.core.needed_after()).filter(|index| *index < self.snapshot_index);
-        let has_lagging_member = needed.is_some()
-            && self.core.leadership().role == Role::Leader
-            && self
-                .core
-                .needed_by_members()
-                .any(|index| index < self.snapshot_index);
-        let index = needed.unwrap_or(u64::MAX);
-        let retention = (index, has_lagging_member);
-        if mem::replace(&mut self.retained_after, retention) != retention {
-            self.sinks.log.push([Job::Retain {
-                index,
-                has_lagging_member,
-            }]);
+        let needed = self.core.needed_after();
+        let is_released = |index| index < self.snapshot_index;
+        let is_leader = self.core.leadership().role == Role::Leader;
+        let retained = if !is_released(needed) {
+            Retained::Nothing
+        } else if is_leader && self.core.needed_by_members().any(is_released) {
+            Retained::ForLaggingMember(needed)
+        } else {
+            Retained::AsPrecaution(needed)
+        };
+        if retained != self.retained {
+            self.retained = retained;
+            self.sinks.log.push([Job::Retain(retained)]);
         }
     }
 

@@ -54,3 +54,4 @@ pub use types::{
     ApplyBatch, Gate, Leadership, LeadershipChange, LogRead, MemberProgress, NextEntry, Output,
     Persist, Proposal, ReadError, ReadOutcome, Role,
 };
+pub use wal::Retained;

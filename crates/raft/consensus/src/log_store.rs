@@ -4,6 +4,7 @@ use api::raftpb::{Entry, HardState, Snapshot};
 use wal::Wal;
 use wal::snap::Snapshotter;
 
+use crate::Retained;
 use crate::StoreError;
 
 /// The durable log. Used by one thread at a time, and never again after an error, because the disk
@@ -21,8 +22,8 @@ pub trait LogStore: Send {
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StoreError>;
     /// Releases the log before `index`, which is no longer needed.
     fn release_to(&mut self, index: u64) -> Result<(), StoreError>;
-    /// Exempts the entries after `index` from [`Self::release_to`], as far as disk space allows.
-    fn retain_after(&mut self, _index: u64, _has_lagging_member: bool) {}
+    /// Exempts entries from [`Self::release_to`], as far as disk space allows.
+    fn retain(&mut self, _retained: Retained) {}
     /// Returns a handle with which other threads read durable entries back.
     fn reader(&self) -> wal::Reader {
         wal::Reader::default()
@@ -82,8 +83,8 @@ impl LogStore for WalStore {
         Ok(())
     }
 
-    fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
-        self.wal.retain_after(index, has_lagging_member);
+    fn retain(&mut self, retained: Retained) {
+        self.wal.retain(retained);
     }
 
     fn reader(&self) -> wal::Reader {

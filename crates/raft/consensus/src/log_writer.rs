@@ -5,7 +5,7 @@ use std::mem;
 use api::raftpb::{HardState, Snapshot};
 use tokio::sync::oneshot;
 
-use crate::{LogStore, Persist, StoreError};
+use crate::{LogStore, Persist, Retained, StoreError};
 
 /// Work for the log thread.
 #[derive(Debug)]
@@ -19,13 +19,8 @@ pub enum Job {
         /// Notified when the snapshot is durable.
         reply: oneshot::Sender<()>,
     },
-    /// Keeps the entries after this index readable, although a local snapshot covers them.
-    Retain {
-        /// The last entry that no other member needs.
-        index: u64,
-        /// Without a member that is known to lag, the entries are kept only as a precaution.
-        has_lagging_member: bool,
-    },
+    /// Keeps entries readable, although a local snapshot covers them.
+    Retain(Retained),
     /// Writes the queued jobs, then stops the thread.
     Stop,
 }
@@ -34,7 +29,7 @@ impl Job {
     pub(crate) fn entry_count(&self) -> usize {
         match self {
             Self::Persist(persist) => persist.entries.len(),
-            Self::Snapshot { .. } | Self::Retain { .. } | Self::Stop => 0,
+            Self::Snapshot { .. } | Self::Retain(_) | Self::Stop => 0,
         }
     }
 }
@@ -140,10 +135,7 @@ impl LogWriter {
                     }
                 }
                 Job::Snapshot { snapshot, reply } => snapshots.push((snapshot, reply)),
-                Job::Retain {
-                    index,
-                    has_lagging_member,
-                } => self.store.retain_after(index, has_lagging_member),
+                Job::Retain(retained) => self.store.retain(retained),
                 // The commit index is normally not synced, but a clean shutdown leaves nothing
                 // unsynced.
                 Job::Stop => sync = true,

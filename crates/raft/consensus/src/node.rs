@@ -345,10 +345,9 @@ impl Node {
         let limits = &self.inner.config;
         let mut message = Some(message);
         push(&mut |queue| {
-            let full = queue.messages.len() >= limits.max_queued_items
-                || (queue.message_bytes + size > limits.max_queued_bytes
-                    && !queue.messages.is_empty());
-            if !full {
+            let fits =
+                queue.message_bytes + size <= limits.max_queued_bytes || queue.messages.is_empty();
+            if fits && queue.messages.len() < limits.max_queued_items {
                 queue.message_bytes += size;
                 queue.messages.extend(message.take());
             }

@@ -12,8 +12,27 @@ use raft::eraftpb::Entry;
 use crate::storage::entry_size;
 use crate::{Handoff, NextEntry, Position};
 
-/// The ID and the hand-off of a local proposal; `None` for a forwarded one.
-pub(crate) type Origin = Option<(u64, Handoff)>;
+/// Where a proposal comes from.
+#[derive(Debug)]
+pub(crate) enum Origin {
+    /// A caller on this member, which knows it by this ID and can withdraw it.
+    Local(u64, Handoff),
+    Forwarded,
+}
+
+impl Origin {
+    /// Claims the proposal for `term`. Returns false if it was withdrawn.
+    fn take(&self, term: u64) -> bool {
+        match self {
+            Self::Local(_, handoff) => handoff.take(term),
+            Self::Forwarded => true,
+        }
+    }
+}
+
+/// The queue has no room for a proposal.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Full;
 
 /// A held proposal.
 #[derive(Debug)]
@@ -27,7 +46,10 @@ struct Pending {
 
 impl Pending {
     fn id(&self) -> Option<u64> {
-        self.origin.as_ref().map(|(id, _)| *id)
+        match self.origin {
+            Origin::Local(id, _) => Some(id),
+            Origin::Forwarded => None,
+        }
     }
 }
 
@@ -60,13 +82,12 @@ impl Proposals {
         self.bytes
     }
 
-    /// Queues an entry. Returns its ID as the error if the queue is full.
-    pub fn push(&mut self, origin: Origin, entry: Entry, now: u64) -> Result<(), Option<u64>> {
+    /// Queues an entry. An empty queue takes one of any size.
+    pub fn push(&mut self, origin: Origin, entry: Entry, now: u64) -> Result<(), Full> {
         let size = entry_size(&entry);
-        if self.queue.len() >= self.max_items
-            || (self.bytes + size > self.max_bytes && !self.queue.is_empty())
-        {
-            return Err(origin.map(|(id, _)| id));
+        let exceeds_bytes = self.bytes + size > self.max_bytes && !self.queue.is_empty();
+        if exceeds_bytes || self.queue.len() >= self.max_items {
+            return Err(Full);
         }
         debug_assert!(
             self.queue
@@ -114,11 +135,13 @@ impl Proposals {
             });
             if !is_admitted {
                 skipped = self.delay(skipped);
-            } else if let Some(next) = self.remove(skipped)
-                && next
-                    .origin
-                    .is_none_or(|(_, handoff)| handoff.take(first.term))
-            {
+                continue;
+            }
+            let Some(next) = self.remove(skipped) else {
+                break;
+            };
+            let is_taken = next.origin.take(first.term);
+            if is_taken {
                 size += bytes;
                 entries.push(next.entry);
             }
@@ -154,7 +177,8 @@ impl Proposals {
     /// Drops withdrawn and expired proposals, and adds the IDs of expired local ones to `dropped`.
     pub fn expire(&mut self, now: u64, dropped: &mut Vec<u64>) {
         self.queue.retain(|held| {
-            let is_withdrawn = matches!(&held.origin, Some((_, handoff)) if handoff.is_claimed());
+            let is_withdrawn =
+                matches!(&held.origin, Origin::Local(_, handoff) if handoff.is_claimed());
             if !is_withdrawn && now < held.deadline {
                 return true;
             }
@@ -187,7 +211,7 @@ mod tests {
         let mut proposals = Proposals::new(7, 1000, 100);
         for id in 0..5 {
             proposals
-                .push(Some((id, Handoff::default())), entry(84), 0)
+                .push(Origin::Local(id, Handoff::default()), entry(84), 0)
                 .unwrap();
         }
         assert_eq!(proposals.take(250, 3).len(), 2);
@@ -203,7 +227,7 @@ mod tests {
         let handoffs: [Handoff; 3] = Default::default();
         for (size, handoff) in handoffs.iter().enumerate() {
             proposals
-                .push(Some((0, handoff.clone())), entry(size), 0)
+                .push(Origin::Local(0, handoff.clone()), entry(size), 0)
                 .unwrap();
         }
         assert!(handoffs[0].claim());
@@ -224,9 +248,9 @@ mod tests {
         let first = Position { index: 5, term: 3 };
         let mut gate = |next: NextEntry<'_>| next.data.len() < 10;
         for size in 10..30 {
-            proposals.push(None, entry(size), 0).unwrap();
+            proposals.push(Origin::Forwarded, entry(size), 0).unwrap();
             assert_eq!(proposals.take_admitted(1000, first, &mut gate), []);
-            proposals.push(None, entry(1), 0).unwrap();
+            proposals.push(Origin::Forwarded, entry(1), 0).unwrap();
             assert_eq!(proposals.take_admitted(1000, first, &mut gate), [entry(1)]);
         }
         assert!(proposals.has_delayed());
@@ -240,12 +264,12 @@ mod tests {
     fn queue_is_bounded_in_time_and_bytes() {
         let mut proposals = Proposals::new(7, 200, 3);
         proposals
-            .push(Some((1, Handoff::default())), entry(84), 0)
+            .push(Origin::Local(1, Handoff::default()), entry(84), 0)
             .unwrap();
-        proposals.push(None, entry(84), 1).unwrap();
+        proposals.push(Origin::Forwarded, entry(84), 1).unwrap();
         assert_eq!(
-            proposals.push(Some((3, Handoff::default())), entry(84), 1),
-            Err(Some(3))
+            proposals.push(Origin::Local(3, Handoff::default()), entry(84), 1),
+            Err(Full)
         );
         let mut dropped = Vec::new();
         proposals.expire(6, &mut dropped);
@@ -254,7 +278,7 @@ mod tests {
         assert_eq!(dropped, [1]);
         assert!(proposals.is_empty());
         proposals
-            .push(Some((4, Handoff::default())), entry(5000), 8)
+            .push(Origin::Local(4, Handoff::default()), entry(5000), 8)
             .unwrap();
         proposals.clear(&mut dropped);
         assert_eq!(dropped, [1, 4]);

@@ -326,11 +326,9 @@ fn check_snapshot(message: &raftpb::Message) -> Result<(), StepError> {
         return Err(StepError::Malformed("snapshot message without snapshot"));
     };
     let metadata = &snapshot.metadata;
-    if metadata.index == 0
-        || metadata.index > MAX_INDEX_OR_TERM
-        || metadata.term == 0
-        || metadata.term > message.term
-    {
+    let has_valid_index = (1..=MAX_INDEX_OR_TERM).contains(&metadata.index);
+    let has_valid_term = (1..=message.term).contains(&metadata.term);
+    if !has_valid_index || !has_valid_term {
         return Err(StepError::Malformed("impossible snapshot position"));
     }
     if metadata.conf_state.voters.is_empty() {

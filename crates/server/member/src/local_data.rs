@@ -80,8 +80,8 @@ impl Member {
         let is_restored = local.starts_at_initial_snapshot && self.store.current_revision() > 1;
         // After the loss of a volume, both can stem from a replay of the cluster's early history.
         let is_replaying = self.corruption.findings().catching_up && !local.has_short_log;
-        let has_data =
-            !local.is_unpublished && !is_replaying && (has_caught_up_once || is_restored);
+        let was_current = has_caught_up_once || is_restored;
+        let has_data = was_current && !local.is_unpublished && !is_replaying;
         if has_data && self.applied() >= local.auth_change_index {
             Ok(())
         } else {

@@ -203,9 +203,7 @@ impl Member {
         voters.sort_by_key(|(matched, since, _)| (Reverse(*matched), *since));
         let &(longest, _, best) = voters.first()?;
         for (_, _, peer) in voters {
-            if apply_survey::is_up_to_date(self, peer, self.limits.election_timeout / 2).await
-                == Some(true)
-            {
+            if apply_survey::is_up_to_date(self, peer, self.limits.election_timeout / 2).await {
                 // A voter that receives no entries has none to apply either.
                 let progress = self.node().progress().ok()?;
                 if progress

@@ -117,7 +117,9 @@ pub(crate) async fn lacks_leader(member: &Member, needs_vote: bool) -> bool {
             .membership()
             .local()
             .is_some_and(|own| !own.is_learner);
-        if status.leader == 0 && member.applied() >= status.committed && (is_voter || !needs_vote) {
+        let qualifies = is_voter || !needs_vote;
+        let has_applied_all = member.applied() >= status.committed;
+        if status.leader == 0 && has_applied_all && qualifies {
             return true;
         }
         member.runtime.sleep(LEADER_POLL_INTERVAL).await;

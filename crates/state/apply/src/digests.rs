@@ -43,13 +43,28 @@ impl Digests {
     }
 }
 
-/// Returns `None` unless entry `index` is the last of a span. Otherwise returns whether a member
-/// whose first applied entry was `since` has applied the whole span.
-pub(crate) fn ends_span(index: u64, since: u64, span: u64) -> Option<bool> {
+/// The place of an entry in its span.
+#[derive(Debug, PartialEq, Eq)]
+enum Place {
+    Inside,
+    /// It ends a span whose entries this member has all applied.
+    CompleteEnd,
+    /// It ends a span that began before this member's first entry.
+    PartialEnd,
+}
+
+/// Returns the place of entry `index` for a member whose first applied entry was `since`.
+fn place_in_span(index: u64, since: u64, span: u64) -> Place {
     let next = index + 1;
     // There is no entry 0.
     let first = next.saturating_sub(span).max(1);
-    next.is_multiple_of(span).then_some(first >= since)
+    if !next.is_multiple_of(span) {
+        Place::Inside
+    } else if first >= since {
+        Place::CompleteEnd
+    } else {
+        Place::PartialEnd
+    }
 }
 
 /// Records a digest at the end of each span.
@@ -82,9 +97,10 @@ impl DigestRecorder {
 
     /// Called after each applied entry.
     pub fn end_entry(&mut self, index: u64, keys: &mut mvcc::Writer) {
-        if let Some(complete) = ends_span(index, self.since, self.span) {
+        let place = place_in_span(index, self.since, self.span);
+        if place != Place::Inside {
             let sum = keys.take_digest();
-            if complete {
+            if place == Place::CompleteEnd {
                 self.digests.push(Digest { last: index, sum });
             }
         }
@@ -98,15 +114,15 @@ mod tests {
     #[test]
     fn partially_applied_span_has_no_digest() {
         for (index, since, want) in [
-            (1022, 1, None),
-            (1023, 1, Some(true)),
-            (1023, 2, Some(false)),
-            (1024, 1, None),
-            (2047, 1024, Some(true)),
-            (2047, 1025, Some(false)),
+            (1022, 1, Place::Inside),
+            (1023, 1, Place::CompleteEnd),
+            (1023, 2, Place::PartialEnd),
+            (1024, 1, Place::Inside),
+            (2047, 1024, Place::CompleteEnd),
+            (2047, 1025, Place::PartialEnd),
         ] {
             assert_eq!(
-                ends_span(index, since, DIGEST_SPAN),
+                place_in_span(index, since, DIGEST_SPAN),
                 want,
                 "{index} since {since}"
             );

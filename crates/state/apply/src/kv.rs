@@ -96,7 +96,8 @@ pub(crate) fn check_put(
     if put.lease != 0 && !lock(lessor).exists(put.lease) {
         return Err(api::Error::LeaseNotFound);
     }
-    if (put.ignore_value || put.ignore_lease) && txn.meta(&put.key).is_none() {
+    let needs_key = put.ignore_value || put.ignore_lease;
+    if needs_key && txn.meta(&put.key).is_none() {
         return Err(api::Error::KeyNotFound);
     }
     Ok(())

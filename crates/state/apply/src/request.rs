@@ -89,13 +89,11 @@ impl Op {
             Self::Put(_) => true,
             Self::Txn(txn) => {
                 let operations = || txn.success.iter().chain(&txn.failure);
-                txn.compare.len() <= MAX_SMALL_TXN_OPS
-                    && operations().count() <= MAX_SMALL_TXN_OPS
-                    && txn
-                        .compare
-                        .iter()
-                        .all(|compare| compare.range_end.is_empty())
-                    && operations().all(is_single_key)
+                if txn.compare.len().max(operations().count()) > MAX_SMALL_TXN_OPS {
+                    return false;
+                }
+                let compares_single_keys = txn.compare.iter().all(|it| it.range_end.is_empty());
+                compares_single_keys && operations().all(is_single_key)
             }
             _ => false,
         }

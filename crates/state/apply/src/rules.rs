@@ -60,9 +60,11 @@ impl Rules {
     /// Returns whether an alarm suspends all permission checks, as it does up to 3.4. `is_active`
     /// reports the alarms of a type.
     pub(crate) fn skips_permissions(self, is_active: impl Fn(pb::AlarmType) -> bool) -> bool {
-        self.0 < Version::V3_5
-            && (is_active(pb::AlarmType::Nospace)
-                || self.enforces_corrupt_alarm() && is_active(pb::AlarmType::Corrupt))
+        if self.0 >= Version::V3_5 {
+            return false;
+        }
+        let is_corrupt = self.enforces_corrupt_alarm() && is_active(pb::AlarmType::Corrupt);
+        is_corrupt || is_active(pb::AlarmType::Nospace)
     }
 
     /// Returns whether the CORRUPT alarm rejects an operation.

@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::lessor::{Expired, seconds};
 use crate::spread::{MIN_LEASES_TO_SPREAD, Spread};
 use crate::table::{Lease, Table, Timing};
-use crate::timers::{Handle, NO_SLOT, TimerQueue, slot_of};
+use crate::timers::{Handle, TimerQueue, slot_of};
 
 /// Maximum number of timers or table entries that one call processes.
 const MAX_WORK_PER_CALL: usize = 4 * 1024;
@@ -94,11 +94,18 @@ impl Primary {
         }
         lease.timing.expiry = expiry;
         // An early timer is rescheduled when it fires, so only a late one has to be replaced.
-        if lease.timing.expiry_slot > slot_of(expiry) {
-            lease.timing.expiry_slot = self.expiries.set(expiry, handle);
+        if lease
+            .timing
+            .expiry_slot
+            .is_none_or(|slot| slot > slot_of(expiry))
+        {
+            lease.timing.expiry_slot = Some(self.expiries.set(expiry, handle));
         }
         debug_assert!(
-            lease.timing.expiry_slot <= slot_of(expiry),
+            lease
+                .timing
+                .expiry_slot
+                .is_some_and(|slot| slot <= slot_of(expiry)),
             "the timer would fire late"
         );
         self.schedule_checkpoint(lease, handle, now, config);
@@ -117,10 +124,11 @@ impl Primary {
         };
         let timing = &mut lease.timing;
         if timing.promotion == self.promotion
-            && timing.checkpoint_slot == NO_SLOT
+            && timing.checkpoint_slot.is_none()
             && timing.expiry.saturating_sub(now) > interval
         {
-            timing.checkpoint_slot = self.checkpoints.set(now.saturating_add(interval), handle);
+            timing.checkpoint_slot =
+                Some(self.checkpoints.set(now.saturating_add(interval), handle));
         }
     }
 
@@ -128,7 +136,7 @@ impl Primary {
         if self.expiry(lease) <= now && lease.timing.promotion == self.promotion {
             // Use the slot that has already begun, so that the timer is due immediately.
             let slot_start = Duration::from_millis((now.as_millis() / 100 * 100) as u64);
-            lease.timing.expiry_slot = self.expiries.set(slot_start, handle);
+            lease.timing.expiry_slot = Some(self.expiries.set(slot_start, handle));
         }
     }
 
@@ -154,7 +162,7 @@ impl Primary {
             let Some(lease) = table.by_handle(handle) else {
                 continue;
             };
-            if lease.timing.promotion != self.promotion || lease.timing.expiry_slot != slot {
+            if lease.timing.promotion != self.promotion || lease.timing.expiry_slot != Some(slot) {
                 continue;
             }
             debug_assert!(slot <= slot_of(now), "the timer has fired early");
@@ -164,7 +172,7 @@ impl Primary {
             } else {
                 lease.timing.expiry
             };
-            lease.timing.expiry_slot = self.expiries.set(next_check, handle);
+            lease.timing.expiry_slot = Some(self.expiries.set(next_check, handle));
         }
         Expired {
             ids,
@@ -227,10 +235,12 @@ impl Primary {
             let Some(lease) = table.by_handle(handle) else {
                 continue;
             };
-            if lease.timing.promotion != self.promotion || lease.timing.checkpoint_slot != slot {
+            if lease.timing.promotion != self.promotion
+                || lease.timing.checkpoint_slot != Some(slot)
+            {
                 continue;
             }
-            lease.timing.checkpoint_slot = NO_SLOT;
+            lease.timing.checkpoint_slot = None;
             let left = lease.timing.expiry.saturating_sub(now);
             if left.is_zero() {
                 continue;
@@ -243,7 +253,7 @@ impl Primary {
             }
             if left > interval {
                 let next = now.saturating_add(interval);
-                lease.timing.checkpoint_slot = self.checkpoints.set(next, handle);
+                lease.timing.checkpoint_slot = Some(self.checkpoints.set(next, handle));
             }
         }
         due

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 
-use crate::timers::{Handle, NO_SLOT};
+use crate::timers::{Handle, Slot};
 
 /// One lease as kept in memory.
 #[derive(Clone, Debug)]
@@ -26,9 +26,9 @@ pub(crate) struct Timing {
     pub promotion: u64,
     pub expiry: Duration,
     /// The slot of the expiry timer.
-    pub expiry_slot: u64,
+    pub expiry_slot: Option<Slot>,
     /// The slot of the checkpoint timer.
-    pub checkpoint_slot: u64,
+    pub checkpoint_slot: Option<Slot>,
     /// Whether a checkpoint was decided, and may not be applied yet.
     pub is_checkpointing: bool,
 }
@@ -37,8 +37,8 @@ impl Timing {
     pub(crate) const NONE: Self = Self {
         promotion: 0,
         expiry: Duration::MAX,
-        expiry_slot: NO_SLOT,
-        checkpoint_slot: NO_SLOT,
+        expiry_slot: None,
+        checkpoint_slot: None,
         is_checkpointing: false,
     };
 }

@@ -17,38 +17,38 @@ pub(crate) struct Handle {
     pub generation: u32,
 }
 
-/// The slot number that stands for "no timer".
-pub(crate) const NO_SLOT: u64 = u64::MAX;
+/// The number of a slot. It counts from 1, so that an optional one takes no more memory.
+pub(crate) type Slot = std::num::NonZeroU64;
 
 /// Pending timers, grouped by slot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TimerQueue {
-    slots: BTreeMap<u64, Vec<Handle>>,
+    slots: BTreeMap<Slot, Vec<Handle>>,
 }
 
 /// Returns the first slot that begins at or after `at`.
-pub(crate) fn slot_of(at: Duration) -> u64 {
+pub(crate) fn slot_of(at: Duration) -> Slot {
     let whole_second_slots = at.as_secs().saturating_mul(SLOTS_PER_SECOND);
     let subsecond_slots = at.subsec_nanos().div_ceil(SLOT_DURATION.subsec_nanos());
-    whole_second_slots
+    Slot::MIN
+        .saturating_add(whole_second_slots)
         .saturating_add(subsecond_slots.into())
-        .min(NO_SLOT - 1)
 }
 
 impl TimerQueue {
     /// Sets a timer that becomes due at `at`, or up to 100 ms later; returns its slot.
-    pub(crate) fn set(&mut self, at: Duration, handle: Handle) -> u64 {
+    pub(crate) fn set(&mut self, at: Duration, handle: Handle) -> Slot {
         let slot = slot_of(at);
         self.slots.entry(slot).or_default().push(handle);
         slot
     }
 
     /// Removes and returns one timer that is due at `now`, with its slot.
-    pub(crate) fn take_due(&mut self, now: Duration) -> Option<(u64, Handle)> {
+    pub(crate) fn take_due(&mut self, now: Duration) -> Option<(Slot, Handle)> {
         let limit = now.as_nanos() / SLOT_DURATION.as_nanos();
         while let Some(mut first) = self.slots.first_entry() {
             let slot = *first.key();
-            if u128::from(slot) > limit {
+            if u128::from(slot.get() - 1) > limit {
                 return None;
             }
             if let Some(handle) = first.get_mut().pop() {
@@ -94,6 +94,5 @@ mod tests {
             timers.take_due(Duration::from_secs(u64::from(u32::MAX))),
             None
         );
-        assert!(slot_of(Duration::MAX) < NO_SLOT);
     }
 }

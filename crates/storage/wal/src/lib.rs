@@ -50,4 +50,4 @@ pub use replay::{
     Recovered, newest_snapshot, peek_metadata, read_only, snapshots_after, valid_snapshots, verify,
 };
 pub use scan::{LogRecord, Scan};
-pub use wal::Wal;
+pub use wal::{Retained, Wal};

@@ -21,12 +21,24 @@ use crate::replay::{OpenSegment, Recovered, Replay, TailPolicy, open_segments};
 use crate::snap::{self, Snapshotter};
 use crate::{Error, Options, Reader, WalSnapshot, purge, repair};
 
-/// Free disk space, in segments, that [`Wal::retain_after`] leaves in addition to as much as it
+/// Free disk space, in segments, that [`Wal::retain`] leaves in addition to as much as it
 /// retains. It covers the writes until released segments are purged. With less, space is short.
 const SPARE_SEGMENTS: u64 = 4;
-/// Number of the newest segments to which [`Wal::retain_after`] applies while no member is known to
+/// Number of the newest segments to which [`Wal::retain`] applies while no member is known to
 /// lag. It is below the default of `--max-wals`, so this precaution takes no additional space.
 const PRECAUTIONARY_SEGMENTS: usize = 4;
+
+/// The entries that a WAL keeps for a [`Reader`], although replay does not need them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retained {
+    /// None.
+    Nothing,
+    /// Those after this index, as far as they are in the newest few segments. No member is known to
+    /// need them.
+    AsPrecaution(u64),
+    /// Those after this index, which a member needs.
+    ForLaggingMember(u64),
+}
 
 /// A WAL that is open for writing. All segments from the one at which it was opened stay locked
 /// until [`Wal::release_to`] releases them or the WAL is dropped.
@@ -44,10 +56,7 @@ pub struct Wal {
     locations: Arc<Mutex<Locations>>,
     /// Replay needs only the entries after this index.
     released_to: u64,
-    /// The entries after this index are kept for a [`Reader`], even if replay does not need them.
-    retained_after: u64,
-    /// Whether a member lags. Only a leader knows that; others retain entries as a precaution.
-    has_lagging_member: bool,
+    retained: Retained,
     appender: Appender,
     pipeline: Pipeline,
     /// The last hard state that was appended.
@@ -113,8 +122,7 @@ impl Wal {
             segments: vec![OpenSegment { name, source }],
             locations: Arc::new(Mutex::new(locations)),
             released_to: 0,
-            retained_after: u64::MAX,
-            has_lagging_member: false,
+            retained: Retained::Nothing,
             appender,
             pipeline,
             state,
@@ -212,8 +220,7 @@ impl Wal {
             segments,
             locations: Arc::new(Mutex::new(replay.locations)),
             released_to: 0,
-            retained_after: u64::MAX,
-            has_lagging_member: false,
+            retained: Retained::Nothing,
             appender,
             pipeline,
             state,
@@ -402,12 +409,10 @@ impl Wal {
         purge::make_room(self.fs.as_ref(), &self.dir, self.min_free_bytes());
     }
 
-    /// Exempts the entries after `index` from [`Wal::release_to`] until the next call, but only
-    /// while more disk space is free than their segments take. If a member lags, the end is logged.
-    /// If none does, only the newest few segments are exempt.
-    pub fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
-        self.retained_after = index;
-        self.has_lagging_member = has_lagging_member;
+    /// Exempts entries from [`Wal::release_to`] until the next call, but only while more disk space is
+    /// free than their segments take. If a member lags, the end of that is logged.
+    pub fn retain(&mut self, retained: Retained) {
+        self.retained = retained;
         self.release();
     }
 
@@ -422,7 +427,7 @@ impl Wal {
     fn can_retain(&self, count: usize) -> bool {
         let needed = (count as u64 + SPARE_SEGMENTS).saturating_mul(self.options.segment_size);
         let free = self.fs.free_space(&self.dir).unwrap_or(0);
-        if free < needed && self.has_lagging_member {
+        if free < needed && matches!(self.retained, Retained::ForLaggingMember(_)) {
             tracing::warn!(
                 segments = count,
                 "free-bytes" = free,
@@ -434,10 +439,12 @@ impl Wal {
 
     fn release(&mut self) {
         let mut count = self.segments_before(self.released_to);
-        let mut unneeded = self.segments_before(self.retained_after);
-        if !self.has_lagging_member {
-            unneeded = unneeded.max(self.segments.len().saturating_sub(PRECAUTIONARY_SEGMENTS));
-        }
+        let old = self.segments.len().saturating_sub(PRECAUTIONARY_SEGMENTS);
+        let unneeded = match self.retained {
+            Retained::Nothing => count,
+            Retained::AsPrecaution(index) => self.segments_before(index).max(old),
+            Retained::ForLaggingMember(index) => self.segments_before(index),
+        };
         let retained = count.saturating_sub(unneeded);
         if retained > 0 && self.can_retain(retained) {
             count -= retained;

@@ -394,8 +394,8 @@ impl LogStore for VoteLosingLog {
         self.0.release_to(index)
     }
 
-    fn retain_after(&mut self, index: u64, has_lagging_member: bool) {
-        self.0.retain_after(index, has_lagging_member);
+    fn retain(&mut self, retained: wal::Retained) {
+        self.0.retain(retained);
     }
 
     fn reader(&self) -> wal::Reader {

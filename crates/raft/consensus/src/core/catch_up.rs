@@ -209,7 +209,8 @@ impl Core {
         let Some(state) = &mut self.catch_up else {
             return false;
         };
-        if is_alone && !std::mem::replace(&mut state.reported, true) {
+        if is_alone && !state.reported {
+            state.reported = true;
             tracing::error!(
                 "this member was restored from a snapshot, but its cluster was not; remove it and add it again with \
                  an empty data directory, or stop all members and restore each"
@@ -250,7 +251,8 @@ impl Core {
         }
         if response.index < state.database_index {
             // Following this leader would skip its next entries as already applied.
-            if !std::mem::replace(&mut state.reported, true) {
+            if !state.reported {
+                state.reported = true;
                 tracing::error!(
                     "consistent-index" = state.database_index,
                     "leader-commit-index" = response.index,
@@ -274,18 +276,21 @@ impl Core {
         if self.node.raft.leader_id != 0 && self.ticks - state.heard_at > 2 * timeout {
             self.node.become_leaderless();
         }
-        if self.lost_in_term == 0 {
+        let Some(term) = self.lost_in_term else {
             state.lost_since = None;
-        } else if self.ticks - *state.lost_since.get_or_insert(self.ticks) >= timeout {
+            return;
+        };
+        let lost_since = *state.lost_since.get_or_insert(self.ticks);
+        if self.ticks - lost_since >= timeout {
             // etcd never resends entries that a follower has acknowledged in the same term. A higher term makes the leader
             // step down and forget that; the other members were a quorum a moment ago, so they elect a new one.
             tracing::warn!(
                 target: "raft",
-                term = self.lost_in_term,
+                term,
                 "the leader counts on entries that this member has lost; forcing a new term"
             );
-            self.node.leave_term(self.lost_in_term);
-            self.lost_in_term = 0;
+            self.node.leave_term(term);
+            self.lost_in_term = None;
             state.lost_since = None;
         }
     }

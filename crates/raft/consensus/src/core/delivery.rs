@@ -3,7 +3,7 @@
 use api::raftpb::{Entry, Snapshot};
 use raft::eraftpb;
 
-use super::Core;
+use super::{Core, ReadBack};
 use crate::storage::entry_size;
 use crate::{ApplyBatch, LogRead, translate};
 
@@ -23,8 +23,8 @@ impl Core {
                 return;
             }
             if log.is_evicted(low) {
-                if self.ticks >= self.read_back_at {
-                    self.read_back_at = u64::MAX;
+                if matches!(self.read_back, ReadBack::AllowedFrom(tick) if self.ticks >= tick) {
+                    self.read_back = ReadBack::InFlight;
                     self.out.log_reads.push(LogRead {
                         member: self.config.id,
                         indexes: low..(low + max_entries as u64).min(log.evicted_to() + 1),
@@ -55,9 +55,9 @@ impl Core {
         if read.member != self.config.id {
             return self.send_read_back(read, entries);
         }
-        self.read_back_at = self.ticks;
+        self.read_back = ReadBack::AllowedFrom(self.ticks);
         if entries.is_empty() {
-            self.read_back_at += u64::from(self.config.election_ticks);
+            self.read_back = ReadBack::AllowedFrom(self.ticks + self.timeouts(1));
         } else if read.indexes.start == self.window.delivered() + 1 {
             self.deliver(&entries);
         }

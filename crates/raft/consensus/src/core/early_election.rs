@@ -98,12 +98,12 @@ impl Core {
     /// Acts on [`Self::report_down`], once no Ready is pending. Returns whether it did.
     pub(super) fn start_early_election(&mut self) -> bool {
         let raft = &self.node.raft;
-        if self.early.reported.take() != Some(raft.leader_id)
-            || raft.state != StateRole::Follower
-            || !raft.promotable()
-            || self.catch_up.is_some()
-            || !self.is_dispensable()
-        {
+        let reported = self.early.reported.take();
+        if reported != Some(raft.leader_id) || raft.state != StateRole::Follower {
+            return false;
+        }
+        let may_vote = raft.promotable() && self.catch_up.is_none();
+        if !may_vote || !self.is_dispensable() {
             return false;
         }
         tracing::info!(
@@ -115,18 +115,13 @@ impl Core {
             term: raft.term,
             at: self.ticks,
         });
-        let until_timeout = self
-            .election_timeout
-            .0
-            .saturating_sub(raft.election_elapsed);
+        let until_timeout = self.election_timeout.saturating_sub(raft.election_elapsed);
         self.expects_leader_until = self.ticks + until_timeout as u64;
         // The election timer keeps running, in case the other voters wait for theirs.
         self.node.forget_leader();
         let best = self.best_request().cloned();
-        if self.may_campaign()
-            && !self.is_unfit_to_lead()
-            && best.as_ref().is_none_or(|it| rank(it) < self.own_rank())
-        {
+        let is_best = best.as_ref().is_none_or(|it| rank(it) < self.own_rank());
+        if is_best && self.may_campaign() && !self.is_unfit_to_lead() {
             match self.node.campaign() {
                 Ok(()) => self.early.must_test_disk = true,
                 Err(error) => tracing::debug!(target: "raft", %error, "campaign refused"),

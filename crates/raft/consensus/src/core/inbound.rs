@@ -6,6 +6,7 @@ use raft::{ProgressState, StateRole};
 
 use super::Core;
 use super::catch_up::is_recovery_request;
+use crate::proposals::Origin;
 use crate::reads::RemoteRead;
 use crate::{StepError, transitions, translate};
 
@@ -18,8 +19,8 @@ impl Core {
         if message.from != self.config.id && self.forced_out.contains(&message.from) {
             return Ok(());
         }
-        if message.from == self.unreachable_leader {
-            self.unreachable_leader = 0;
+        if Some(message.from) == self.unreachable_leader {
+            self.unreachable_leader = None;
         }
         if !self.admit_while_catching_up(&message) {
             return Ok(());
@@ -117,7 +118,7 @@ impl Core {
                 &mut self.conf_changes
             };
             // Overflow is dropped, like a lost message.
-            let _ = queue.push(None, entry, self.ticks);
+            let _ = queue.push(Origin::Forwarded, entry, self.ticks);
         }
     }
 
@@ -170,7 +171,7 @@ impl Core {
         // append again.
         let commit = message.index;
         let last = log.last_index();
-        if message.term == self.lost_in_term && commit > last {
+        if Some(message.term) == self.lost_in_term && commit > last {
             return Err(StepError::LostLog { commit, last });
         }
         let already_committed = message
@@ -195,10 +196,10 @@ impl Core {
         let commit = message.commit;
         let last = self.max_commit_from(message.term);
         if commit <= last {
-            self.lost_in_term = 0;
+            self.lost_in_term = None;
             return Ok(());
         }
-        self.lost_in_term = message.term;
+        self.lost_in_term = Some(message.term);
         self.on_lost_entries(message.from);
         Err(StepError::LostLog { commit, last })
     }
@@ -223,8 +224,11 @@ impl Core {
     fn step_vote(&mut self, message: eraftpb::Message) {
         let raft = &self.node.raft;
         let candidate = matches!(raft.state, StateRole::Candidate | StateRole::PreCandidate);
-        let early = raft.raft_log.persisted < raft.raft_log.last_index() || self.vote_unsynced();
-        if candidate && (!raft.promotable() || (raft.state == StateRole::Candidate && early)) {
+        let is_unsynced =
+            raft.raft_log.persisted < raft.raft_log.last_index() || self.vote_unsynced();
+        let is_too_early = raft.state == StateRole::Candidate && is_unsynced;
+        let is_ineligible = candidate && !raft.promotable();
+        if is_too_early || is_ineligible {
             return;
         }
         let pre = message.get_msg_type() == Type::MsgRequestPreVoteResponse;
@@ -259,10 +263,12 @@ impl Core {
             self.node.mark_active(from);
             return Ok(());
         }
-        if message.reject && self.is_stale_rejection(&mut message) {
-            return Ok(());
-        }
-        if !message.reject {
+        if message.reject {
+            let was_stale = self.intercept_stale_rejection(&mut message);
+            if was_stale {
+                return Ok(());
+            }
+        } else {
             self.on_acknowledged(from, message.index);
         }
         self.step_raft(message);
@@ -273,7 +279,7 @@ impl Core {
     /// Handles a rejection that an acknowledgement has superseded, and returns whether it was one.
     /// etcd never probes below the match index; `raft` 0.7 does, and may send a needless snapshot.
     /// If only the hint is too low, it is raised.
-    fn is_stale_rejection(&mut self, message: &mut eraftpb::Message) -> bool {
+    fn intercept_stale_rejection(&mut self, message: &mut eraftpb::Message) -> bool {
         let raft = &self.node.raft;
         let hint = if message.log_term > 0 {
             raft.raft_log

@@ -6,7 +6,8 @@ use api::raftpb::{ConfChange, ConfChangeType};
 use membership::{Link, Reconfiguration, Voter};
 use raft::{StateRole, eraftpb};
 
-use super::Core;
+use super::{Core, Doubt};
+use crate::proposals::Origin;
 use crate::{Gate, Handoff, Position, Proposal, translate};
 
 /// Maximum size of several proposals in one message to the leader, which hears nothing from this
@@ -37,12 +38,19 @@ impl Core {
             };
             match term {
                 None => {
-                    let pushed = self.proposals.push(Some((id, handoff)), entry, self.ticks);
-                    self.out.dropped.extend(pushed.err().flatten());
+                    let pushed = self
+                        .proposals
+                        .push(Origin::Local(id, handoff), entry, self.ticks);
+                    if pushed.is_err() {
+                        self.out.dropped.push(id);
+                    }
                 }
                 // A backlog does not count: decisions are small, and leases must expire under load.
                 Some(term) if term == self.node.raft.term && self.can_append() => {
-                    decisions.extend(handoff.take(term).then_some(entry));
+                    let is_taken = handoff.take(term);
+                    if is_taken {
+                        decisions.push(entry);
+                    }
                 }
                 Some(_) => self.out.refused.push(id),
             }
@@ -58,9 +66,10 @@ impl Core {
             index: 0,
             data: prost::Message::encode_to_vec(change).into(),
         });
-        let origin = Some((change.id, handoff));
-        if let Err(id) = self.conf_changes.push(origin, entry, self.ticks) {
-            self.out.dropped.extend(id);
+        let origin = Origin::Local(change.id, handoff);
+        let pushed = self.conf_changes.push(origin, entry, self.ticks);
+        if pushed.is_err() {
+            self.out.dropped.push(change.id);
         }
     }
 
@@ -85,12 +94,12 @@ impl Core {
         // `raft` drops a read before the first commit of a term. Otherwise every heartbeat repeats it.
         if self.node.raft.commit_to_current_term()
             && self.is_dispensable()
-            && let Some(leader) = self.leader.as_mut().filter(|it| it.confirmation.is_none())
+            && let Some(leader) = self.leader.as_mut().filter(|it| it.doubt.is_none())
         {
             let context = self.reads.context();
             // Followers before etcd 3.1 confirm no read. Without a quorum, the leader has stepped down by then.
             let until = self.ticks + 2 * u64::from(self.config.election_ticks);
-            leader.confirmation = Some((context, until));
+            leader.doubt = Some(Doubt { context, until });
             self.send_read_index(context);
         }
     }
@@ -98,7 +107,9 @@ impl Core {
     /// Ends the [doubt](Self::doubt_leadership), if the read with this context was its test.
     pub(super) fn end_doubt(&mut self, context: &[u8]) {
         if let Some(leader) = &mut self.leader {
-            (leader.confirmation).take_if(|(it, _)| context == it.to_be_bytes());
+            leader
+                .doubt
+                .take_if(|it| context == it.context.to_be_bytes());
         }
     }
 
@@ -135,8 +146,7 @@ impl Core {
         let raft = &self.node.raft;
         match raft.state {
             StateRole::Leader => {
-                let is_confirmed =
-                    (self.leader.as_ref()).is_some_and(|it| it.confirmation.is_none());
+                let is_confirmed = (self.leader.as_ref()).is_some_and(|it| it.doubt.is_none());
                 let max_bytes = self.config.max_uncommitted_bytes;
                 let has_room = self.node.store().fits_after(self.committable(), max_bytes);
                 is_confirmed && has_room && self.can_append() && !self.is_backlogged()
@@ -144,7 +154,7 @@ impl Core {
             // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
             StateRole::Follower => {
                 raft.leader_id != 0
-                    && raft.leader_id != self.unreachable_leader
+                    && Some(raft.leader_id) != self.unreachable_leader
                     && self.ticks >= self.forward_at
             }
             StateRole::Candidate | StateRole::PreCandidate => false,
@@ -155,7 +165,8 @@ impl Core {
     /// `raft` appends an empty entry instead, and the request would time out.
     fn can_propose_change(&self) -> bool {
         let raft = &self.node.raft;
-        self.can_propose() && (raft.state != StateRole::Leader || !raft.has_pending_conf())
+        let would_overlap = raft.state == StateRole::Leader && raft.has_pending_conf();
+        self.can_propose() && !would_overlap
     }
 
     /// Steps the held conf changes, one at a time.

@@ -27,15 +27,15 @@ impl Core {
         loop {
             self.flush_proposals();
             self.start_reads();
-            let mut busy = false;
+            let mut had_ready = false;
             while self.node.has_ready() {
                 self.handle_ready();
-                busy = true;
+                had_ready = true;
             }
-            busy |= self.start_early_election();
+            let has_started_election = self.start_early_election();
             self.update_leadership();
             self.detect_first_commit();
-            if !busy {
+            if !had_ready && !has_started_election {
                 break;
             }
         }
@@ -112,14 +112,19 @@ impl Core {
         }
     }
 
-    fn update_leadership(&mut self) {
-        self.track_role();
+    /// Returns the role, leader and term in `raft`, which may not have been reported yet.
+    pub(super) fn current_leadership(&self) -> Leadership {
         let raft = &self.node.raft;
-        let now = Leadership {
+        Leadership {
             role: transitions::role(raft.state),
             leader: raft.leader_id,
             term: raft.term,
-        };
+        }
+    }
+
+    fn update_leadership(&mut self) {
+        self.track_role();
+        let now = self.current_leadership();
         if now == self.leadership {
             return;
         }
@@ -148,7 +153,9 @@ impl Core {
     /// early election, which etcd would not have held.
     fn redirect_reads_to_new_leader(&mut self) {
         let is_old = self.reads.age(self.ticks) >= u64::from(self.config.election_ticks);
-        if std::mem::replace(&mut self.has_seen_leader, true) && is_old {
+        let is_first_leader = !self.has_seen_leader;
+        self.has_seen_leader = true;
+        if is_old && !is_first_leader {
             let failed = self.reads.fail(ReadError::LeaderChanged);
             self.out.reads.extend(failed);
         } else if let Some(context) = self.reads.resend(self.ticks) {
@@ -219,7 +226,8 @@ impl Core {
         }
         self.send(now);
         let tests_disk = std::mem::take(&mut self.early.must_test_disk);
-        if vote_changed || snapshot.is_some() || !written.is_empty() || tests_disk {
+        let changes_log = snapshot.is_some() || !written.is_empty();
+        if vote_changed || changes_log || tests_disk {
             self.commit_unsaved = false;
             self.commit_saved_at = self.ticks;
             self.unpersisted_bytes += bytes;

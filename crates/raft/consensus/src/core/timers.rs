@@ -70,7 +70,7 @@ impl Core {
         if self.node.raft.leader_id != raft::INVALID_ID {
             return self.extension.granted;
         }
-        self.extension.granted * self.election_timeout.0 as u64
+        self.extension.granted * self.election_timeout as u64
             / u64::from(self.config.election_ticks)
     }
 
@@ -80,15 +80,17 @@ impl Core {
         let raft = &self.node.raft;
         let elapsed = raft.election_elapsed + 1;
         if raft.state != StateRole::Leader {
-            return elapsed >= self.election_timeout.0;
+            return elapsed >= self.election_timeout;
+        }
+        if elapsed < self.config.election_ticks as usize {
+            return false;
         }
         let active = raft
             .prs()
             .iter()
             .filter(|(id, progress)| progress.recent_active || **id == self.config.id)
             .map(|(id, _)| *id);
-        elapsed >= self.config.election_ticks as usize
-            && (raft.lead_transferee.is_some() || !raft.prs().has_quorum(&active.collect()))
+        raft.lead_transferee.is_some() || !raft.prs().has_quorum(&active.collect())
     }
 
     /// Replaces the election timeout that `raft` drew with one derived from the seed. A new one is
@@ -97,16 +99,17 @@ impl Core {
     pub(super) fn redraw_election_timeout(&mut self) {
         let raft = &self.node.raft;
         let ticks = self.config.election_ticks as usize;
-        let key = (raft.state, raft.term, raft.leader_id);
-        if key != self.election_timeout.1 {
+        let leadership = Some(self.current_leadership());
+        if leadership != self.timeout_drawn_for {
             if raft.state == StateRole::Candidate {
                 self.candidacy.began_at = self.ticks;
             }
-            self.election_timeout = (ticks + self.rng.below(ticks as u64) as usize, key);
+            self.election_timeout = ticks + self.rng.below(ticks as u64) as usize;
+            self.timeout_drawn_for = leadership;
         }
         if raft.state == StateRole::Follower && self.is_unfit_to_lead() {
-            self.election_timeout.0 = 2 * ticks;
+            self.election_timeout = 2 * ticks;
         }
-        self.node.set_election_timeout(self.election_timeout.0);
+        self.node.set_election_timeout(self.election_timeout);
     }
 }

@@ -48,26 +48,30 @@ impl SharedApplier {
 /// Returns whether Raft can afford to wait for a batch.
 fn is_cheap_batch(applier: &Applier, batch: &ApplyBatch) -> bool {
     let member = &applier.member;
-    batch.snapshot.is_none()
-        && batch.send_snapshots.is_empty()
-        && batch.entries.len() <= MAX_INLINE_APPLY_ENTRIES
-        && !applier.is_paused()
-        // A failpoint that sleeps must not stall the election clock.
-        && !failpoint::may_sleep!(beforeApplyOneEntryNormal)
-        // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
-        && member.backend.is_keeping_up()
-        && batch.entries.iter().all(|entry| is_cheap(member, entry))
-&& applier.pace(&batch.entries) == Pace::Proceed
+    let has_snapshot = batch.snapshot.is_some() || !batch.send_snapshots.is_empty();
+    if has_snapshot || batch.entries.len() > MAX_INLINE_APPLY_ENTRIES {
+        return false;
+    }
+    // A failpoint that sleeps must not stall the election clock.
+    let may_sleep = failpoint::may_sleep!(beforeApplyOneEntryNormal);
+    // Backpressure must block only the apply thread, or a slow disk would stop the heartbeats.
+    if applier.is_paused() || may_sleep || !member.backend.is_keeping_up() {
+        return false;
+    }
+    let are_all_cheap = batch.entries.iter().all(|entry| is_cheap(member, entry));
+    are_all_cheap && applier.pace(&batch.entries) == Pace::Proceed
 }
 
 /// Returns whether an entry is a small request on single keys. Conf changes are excluded, because
 /// applying them waits for the Ready loop.
 fn is_cheap(member: &Member, entry: &Entry) -> bool {
     let data = &entry.data;
-    entry.r#type == EntryType::Normal as i32
-        && (1..=MAX_INLINE_BYTES).contains(&data.len())
-        && (member.log.pending().is_short(data)
-            || Request::decode(data).is_ok_and(|request| request.op.is_small()))
+    let is_request = entry.r#type == EntryType::Normal as i32 && !data.is_empty();
+    if !is_request || data.len() > MAX_INLINE_BYTES {
+        return false;
+    }
+    member.log.pending().is_short(data)
+        || Request::decode(data).is_ok_and(|request| request.op.is_small())
 }
 
 /// Passes committed entries to the applier.

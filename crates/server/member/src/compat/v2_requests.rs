@@ -31,7 +31,8 @@ impl V2Requests {
             return;
         }
         if !is_write {
-            if !std::mem::replace(&mut self.has_logged_other, true) {
+            if !self.has_logged_other {
+                self.has_logged_other = true;
                 tracing::warn!("skipping requests for the v2 store: other members still serve it");
             }
             return;

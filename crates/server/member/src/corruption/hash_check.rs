@@ -17,8 +17,13 @@ use peer_transport::{ForwardError, HashKvError};
 use crate::peers::Peer;
 use crate::{Member, Network, Runtime};
 
-/// A peer's response. `Err(None)` means that the request itself failed.
-type HashResponse = Result<peer_transport::HashKv, Option<HashKvError>>;
+/// Why a peer has supplied no hash.
+enum NoHash {
+    Unreachable,
+    Rejected(HashKvError),
+}
+
+type HashResponse = Result<peer_transport::HashKv, NoHash>;
 
 /// Requests hashes from peers.
 pub(crate) struct HashClient<'a> {
@@ -41,7 +46,7 @@ impl HashClient<'_> {
     }
 
     async fn hash_of(&self, other: &Peer, revision: i64) -> HashResponse {
-        let mut last = None;
+        let mut last = NoHash::Unreachable;
         for url in &other.urls {
             let request = self.network.hash_kv(url, revision, self.timeout);
             let error = match request.await {
@@ -56,8 +61,8 @@ impl HashClient<'_> {
                 "failed hash kv request"
             );
             last = match error {
-                ForwardError::Remote(rejection) => Some(rejection),
-                ForwardError::Failed(_) => None,
+                ForwardError::Remote(rejection) => NoHash::Rejected(rejection),
+                ForwardError::Failed(_) => NoHash::Unreachable,
             };
         }
         Err(last)
@@ -126,11 +131,11 @@ impl HashClient<'_> {
                 );
                 false
             }
-            Err(Some(HashKvError::FutureRevision)) => {
+            Err(NoHash::Rejected(HashKvError::FutureRevision)) => {
                 warn("cannot fetch hash from slow remote peer", None);
                 false
             }
-            Err(Some(HashKvError::Compacted)) => {
+            Err(NoHash::Rejected(HashKvError::Compacted)) => {
                 warn(
                     "cannot fetch hash from remote peer; local member is behind",
                     None,

@@ -130,7 +130,9 @@ impl Corruption {
         let mut findings = self.findings.lock();
         change(&mut findings);
         let quarantined = findings.is_fatal() && !self.report_only;
-        findings.stopping &= quarantined;
+        if !quarantined {
+            findings.stopping = false;
+        }
         let own = &self.metrics.own;
         own.quarantined.set(quarantined.into());
         own.log_incomplete.set(findings.catching_up.into());

@@ -215,8 +215,11 @@ impl Log {
         };
         withdrawal.is_complete = true;
         // As in etcd, only a request that has found no leader is refused at its timeout.
-        if lacked_leader && is_timeout(&completion.outcome) && withdrawal.handoff.claim() {
-            completion.outcome = Err(Error::DeadlineExceeded);
+        if lacked_leader && is_timeout(&completion.outcome) {
+            let is_withdrawn = withdrawal.handoff.claim();
+            if is_withdrawn {
+                completion.outcome = Err(Error::DeadlineExceeded);
+            }
         }
         completion
     }

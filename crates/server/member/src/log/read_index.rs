@@ -23,14 +23,21 @@ pub struct PendingReads {
     state: Mutex<State>,
 }
 
+/// The round in flight.
+#[derive(Debug)]
+struct Round {
+    number: u64,
+    started: Instant,
+    waiters: Waiters,
+}
+
 #[derive(Debug, Default)]
 struct State {
     /// Readers for the next round.
     next: Waiters,
     /// Whether the next round is due even without readers.
     is_requested: bool,
-    /// The round in flight: its number, start time and readers.
-    round: Option<(u64, Instant, Waiters)>,
+    round: Option<Round>,
     /// Readers whose index is known but not applied yet.
     confirmed: BTreeMap<u64, Waiters>,
     /// The applied index that such readers have been waiting at, and since when.
@@ -104,13 +111,7 @@ impl PendingReads {
     ) -> StartRound {
         let mut wakes = WakeBatch::default();
         let mut state = self.state.lock();
-        let waiters = match state.round.take() {
-            Some((current, _, waiters)) if current == number => waiters,
-            other => {
-                state.round = other;
-                return None;
-            }
-        };
+        let Round { waiters, .. } = state.round.take_if(|round| round.number == number)?;
         if applied() >= index {
             for slot in waiters {
                 slot.complete(Ok(()), &mut wakes);
@@ -121,28 +122,15 @@ impl PendingReads {
         state.begin_round(now)
     }
 
-    /// Fails the readers of round `number`, or of whichever round is in flight for `None`. Returns
-    /// the next round to start.
-    pub fn round_failed(
-        &self,
-        number: Option<u64>,
-        error: &api::Error,
-        now: Instant,
-    ) -> StartRound {
+    /// Fails the readers of round `number`. Returns the next round to start.
+    pub fn round_failed(&self, number: u64, error: &api::Error, now: Instant) -> StartRound {
         let mut wakes = WakeBatch::default();
         let mut state = self.state.lock();
-        match state.round.take() {
-            Some((current, _, waiters)) if number.is_none_or(|n| n == current) => {
-                for slot in waiters {
-                    slot.complete(Err(error.clone()), &mut wakes);
-                }
-                state.begin_round(now)
-            }
-            other => {
-                state.round = other;
-                None
-            }
+        let round = state.round.take_if(|round| round.number == number)?;
+        for slot in round.waiters {
+            slot.complete(Err(error.clone()), &mut wakes);
         }
+        state.begin_round(now)
     }
 
     /// Wakes the readers whose read index is at most `applied`.
@@ -160,13 +148,13 @@ impl PendingReads {
 
     /// Fails a round that is older than `limit`.
     pub fn expire(&self, now: Instant, limit: Duration) -> StartRound {
-        let started = self.state.lock().round.as_ref().map(|(n, at, _)| (*n, *at));
-        match started {
-            Some((number, at)) if now.saturating_duration_since(at) >= limit => {
-                self.round_failed(Some(number), &api::Error::Timeout, now)
-            }
-            _ => None,
+        let &Round {
+            number, started, ..
+        } = self.state.lock().round.as_ref()?;
+        if now.saturating_duration_since(started) < limit {
+            return None;
         }
+        self.round_failed(number, &api::Error::Timeout, now)
     }
 
     /// Fails the readers that wait for apply once it has stayed at `applied` for `limit`. A member that
@@ -193,7 +181,7 @@ impl PendingReads {
         let round = state
             .round
             .take()
-            .map(|(_, _, waiters)| waiters)
+            .map(|round| round.waiters)
             .unwrap_or_default();
         let next = std::mem::take(&mut state.next);
         let confirmed = std::mem::take(&mut state.confirmed);
@@ -209,12 +197,17 @@ impl PendingReads {
 
 impl State {
     fn begin_round(&mut self, now: Instant) -> StartRound {
-        if self.round.is_some() || (self.next.is_empty() && !self.is_requested) {
+        let is_due = self.is_requested || !self.next.is_empty();
+        if self.round.is_some() || !is_due {
             return None;
         }
         self.is_requested = false;
         self.rounds += 1;
-        self.round = Some((self.rounds, now, std::mem::take(&mut self.next)));
+        self.round = Some(Round {
+            number: self.rounds,
+            started: now,
+            waiters: std::mem::take(&mut self.next),
+        });
         Some(self.rounds)
     }
 }

@@ -29,8 +29,7 @@ impl ReadRounds {
                 Ok(()) => None,
                 Err(consensus::Stopped) => {
                     let now = self.runtime.now();
-                    self.pending
-                        .round_failed(Some(number), &api::Error::Stopped, now)
+                    self.pending.round_failed(number, &api::Error::Stopped, now)
                 }
             };
         }

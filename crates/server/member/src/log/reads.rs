@@ -70,7 +70,7 @@ impl Log {
                 Ok(index) => pending.round_confirmed(number, index, || self.applied(), now),
                 Err(error) => {
                     let error = self.record_failed_round(error);
-                    pending.round_failed(Some(number), &error, now)
+                    pending.round_failed(number, &error, now)
                 }
             };
             self.reads.start(next);

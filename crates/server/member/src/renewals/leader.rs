@@ -113,10 +113,9 @@ impl Member {
     /// its sender.
     fn is_quorum_with_any_peer(&self, status: &Status) -> bool {
         let membership = self.membership();
-        membership.members().count() <= 3
-            && membership.members().all(|member| !member.is_learner)
-            && membership.local().is_some()
-            && !status.has_uncommitted_change
+        let are_all_voters = membership.members().all(|member| !member.is_learner);
+        let is_settled = membership.local().is_some() && !status.has_uncommitted_change;
+        membership.members().count() <= 3 && are_all_voters && is_settled
     }
 
     async fn wait_for(&self, need: Need, id: i64, attempt: &mut Attempt) -> Result<(), Error> {

@@ -118,7 +118,9 @@ impl<'a> Stream<'a> {
         {
             self.left_alone.pop();
             self.alone_in_flight += 1;
-            self.uses_own_connection |= connection == Connection::Own;
+            if connection == Connection::Own {
+                self.uses_own_connection = true;
+            }
             self.send(vec![number], Mode::Alone(connection), permit);
         }
     }

@@ -439,13 +439,14 @@ fn record_read_latency(began: Instant, readable_at: Instant, finished: Instant) 
 
 /// Returns whether a range is one page of a list: it visits no more keys than its limit.
 fn is_page(request: &pb::RangeRequest) -> bool {
-    request.limit > 0
-        && !request.count_only
-        && request.sort_target == 0
-        && request.min_mod_revision == 0
-        && request.max_mod_revision == 0
-        && request.min_create_revision == 0
-        && request.max_create_revision == 0
+    let filters = [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ];
+    let visits_all_keys = request.count_only || request.sort_target != 0 || filters != [0; 4];
+    request.limit > 0 && !visits_all_keys
 }
 
 /// Serves a range from the applied state on the calling thread.

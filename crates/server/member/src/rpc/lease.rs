@@ -64,11 +64,10 @@ impl Lease for Member {
 
     fn lease_renew_now(&self, id: i64, at: Instant) -> Option<i64> {
         // This path must not block, which a failpoint that sleeps would do.
-        if failpoint::may_sleep!(beforeCheckpointInLeaseRenew)
-            || self.auth.enabled()
-            || self.is_stopping()
-            || self.serving.is_quarantined()
-        {
+        let may_sleep = failpoint::may_sleep!(beforeCheckpointInLeaseRenew);
+        let may_be_refused =
+            self.auth.enabled() || self.is_stopping() || self.serving.is_quarantined();
+        if may_sleep || may_be_refused {
             return None;
         }
         let Outcome::Renewed(ttl) = self.leases.renew_as_sole_voter(id, at, self.applied())? else {

@@ -28,8 +28,10 @@ impl State for Member {
     }
 
     fn reaches_leader(&self) -> bool {
-        self.is_leader()
-            || self.log.has_route() && self.network.active_since(self.node().leader()).is_some()
+        if self.is_leader() {
+            return true;
+        }
+        self.log.has_route() && self.network.active_since(self.node().leader()).is_some()
     }
 
     fn is_leader(&self) -> bool {

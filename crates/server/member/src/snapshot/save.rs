@@ -148,9 +148,10 @@ impl Writer {
     fn write(self: &Arc<Self>, member: &Arc<Member>, snapshot: Snapshot) {
         let mut queue = self.lock();
         queue.next = Some(snapshot);
-        if std::mem::replace(&mut queue.running, true) {
+        if queue.running {
             return;
         }
+        queue.running = true;
         let writer = Arc::clone(self);
         member.spawn(|member| async move {
             while let Some(snapshot) = writer.take() {

@@ -25,7 +25,7 @@ pub(super) async fn run(member: Arc<Member>) {
             .map(|peer| is_up_to_date(&member, peer, timeout));
         let responses = join_all(queries).await;
         let responses = peers.iter().zip(responses);
-        let up_to_date = responses.filter(|(_, is)| *is == Some(true));
+        let up_to_date = responses.filter(|(_, is)| *is);
         let survey = ApplySurvey {
             applied,
             up_to_date: up_to_date.map(|(peer, _)| peer.id).collect(),
@@ -37,11 +37,10 @@ pub(super) async fn run(member: Arc<Member>) {
     }
 }
 
-/// Returns whether a peer has applied everything that it knows to be committed, or `None` if it does
-/// not say.
+/// Returns whether a peer shows that it has applied everything that it knows to be committed.
 ///
 /// Any member, etcd's too, waits up to a second for that before it looks up a lease. No lease has ID 0.
-pub(crate) async fn is_up_to_date(member: &Member, peer: &Peer, timeout: Duration) -> Option<bool> {
+pub(crate) async fn is_up_to_date(member: &Member, peer: &Peer, timeout: Duration) -> bool {
     let request = LeaseTimeToLiveRequest::default();
     let mut queries = FuturesUnordered::new();
     for url in &peer.urls {
@@ -49,12 +48,8 @@ pub(crate) async fn is_up_to_date(member: &Member, peer: &Peer, timeout: Duratio
     }
     while let Some(response) = queries.next().await {
         if let Err(ForwardError::Remote(error)) = response {
-            return match error {
-                LeaseError::NotFound | LeaseError::NotPrimary => Some(true),
-                LeaseError::CatchUpTimeout => Some(false),
-                LeaseError::Other(_) => None,
-            };
+            return matches!(error, LeaseError::NotFound | LeaseError::NotPrimary);
         }
     }
-    None
+    false
 }

@@ -100,10 +100,10 @@ fn retained_segments_are_released_before_the_disk_runs_low() {
     let disk = Arc::new(RecordingFs::new(root.path()).unwrap());
     let mut wal = Wal::create(disk.clone(), &root.path().join("wal"), METADATA, options()).unwrap();
     write(&mut wal, 1..=300);
-    wal.retain_after(50, true);
+    wal.retain(wal::Retained::ForLaggingMember(50));
     wal.release_to(290);
     assert!((20..=51).contains(&first_readable(&wal)));
-    wal.retain_after(100, true);
+    wal.retain(wal::Retained::ForLaggingMember(100));
     assert!((70..=101).contains(&first_readable(&wal)));
     // The retained entries take about 190 kB.
     disk.set_free_space(150_000);
@@ -133,7 +133,7 @@ fn only_four_segments_are_retained_while_no_member_lags() {
     let dir = root.path().join("wal");
     let mut wal = Wal::create(real(), &dir, METADATA, options()).unwrap();
     write(&mut wal, 1..=300);
-    wal.retain_after(0, false);
+    wal.retain(wal::Retained::AsPrecaution(0));
     wal.release_to(299);
     wal::purge::segments(real().as_ref(), &dir, 1).unwrap();
     assert_eq!(segment_names(&dir).len(), 4);

@@ -90,10 +90,13 @@ impl Health {
         let raft = view.raft;
         let persisted = view.raft.raft_log.persisted;
         let follows = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID;
-        let is_behind = persisted < raft.raft_log.committed
-            || (raft.state != StateRole::Leader && persisted < self.leader_commit)
-            || (follows && view.vote_unsynced);
-        self.log.tick(persisted, is_behind);
+        let lacks_own_commit = persisted < raft.raft_log.committed;
+        let lacks_leader_commit = raft.state != StateRole::Leader && persisted < self.leader_commit;
+        let lacks_term = follows && view.vote_unsynced;
+        self.log.tick(
+            persisted,
+            lacks_own_commit || lacks_leader_commit || lacks_term,
+        );
         self.log.stalled() >= view.timeouts(LOG_TIMEOUTS)
     }
 
