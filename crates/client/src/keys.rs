@@ -7,15 +7,7 @@ use bytes::Bytes;
 /// Returns the range end for all keys with `prefix`. For the empty prefix the range must also start
 /// at `\0`, which [`prefix_range`] handles.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let kept = prefix.iter().rposition(|&byte| byte < u8::MAX);
-    kept.map_or_else(
-        || Bytes::from_static(b"\0"),
-        |last| {
-            let mut end = prefix[..=last].to_vec();
-            end[last] += 1;
-            end.into()
-        },
-    )
+    api::namespace::prefix_end(prefix)
 }
 
 /// Returns the key and range end for all keys with `prefix`.

@@ -2,11 +2,10 @@
 
 use api::RawKv;
 use api::etcdserverpb as pb;
-use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::response_op::Response;
+use api::namespace::Namespace as Prefix;
 use bytes::Bytes;
 
-use crate::{Client, Error, Watch, prefix_end};
+use crate::{Client, Error, Watch};
 
 /// A client that adds a prefix to the keys of requests and strips it from responses.
 ///
@@ -14,7 +13,7 @@ use crate::{Client, Error, Watch, prefix_end};
 #[derive(Clone, Debug)]
 pub struct Namespace {
     client: Client,
-    prefix: Bytes,
+    prefix: Prefix,
 }
 
 /// A watch in a [`Namespace`].
@@ -29,7 +28,7 @@ impl Client {
     pub fn namespace(&self, prefix: impl Into<Bytes>) -> Namespace {
         Namespace {
             client: self.clone(),
-            prefix: prefix.into(),
+            prefix: Prefix::from_bytes(prefix.into()),
         }
     }
 }
@@ -88,103 +87,58 @@ impl Namespace {
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let mut response = self.client.lease_time_to_live(request).await?;
-        response.keys.retain(|key| key.starts_with(&self.prefix));
-        for key in &mut response.keys {
-            *key = key.slice(self.prefix.len()..);
-        }
+        response.keys = self.prefix.keys(response.keys);
         Ok(response)
     }
 
     /// Adds the prefix to the key range of a range request.
     pub fn add_to_range(&self, request: &mut pb::RangeRequest) -> Result<(), Error> {
-        self.check(&request.key)?;
-        self.add(&mut request.key, &mut request.range_end);
-        Ok(())
+        self.add(Prefix::range, request)
     }
 
     /// Adds the prefix to the key of a put request.
     pub fn add_to_put(&self, request: &mut pb::PutRequest) -> Result<(), Error> {
-        self.check(&request.key)?;
-        request.key = self.prefixed(&request.key);
-        Ok(())
+        self.add(Prefix::put, request)
     }
 
     /// Adds the prefix to the key range of a delete request.
     pub fn add_to_delete(&self, request: &mut pb::DeleteRangeRequest) -> Result<(), Error> {
-        self.check(&request.key)?;
-        self.add(&mut request.key, &mut request.range_end);
-        Ok(())
+        self.add(Prefix::delete, request)
     }
 
     /// Adds the prefix to the key range of a watch request.
     pub fn add_to_watch(&self, request: &mut pb::WatchCreateRequest) {
-        self.add(&mut request.key, &mut request.range_end);
+        request.key = self.prefix.key(&request.key);
+        request.range_end = self.prefix.range_end(&request.range_end);
     }
 
     /// Adds the prefix to all keys of a transaction, including nested transactions.
     pub fn add_to_txn(&self, request: &mut pb::TxnRequest) -> Result<(), Error> {
-        for compare in &mut request.compare {
-            self.check(&compare.key)?;
-            self.add(&mut compare.key, &mut compare.range_end);
-        }
-        for op in request.success.iter_mut().chain(&mut request.failure) {
-            match &mut op.request {
-                Some(Request::RequestRange(range)) => self.add_to_range(range)?,
-                Some(Request::RequestPut(put)) => self.add_to_put(put)?,
-                Some(Request::RequestDeleteRange(delete)) => self.add_to_delete(delete)?,
-                Some(Request::RequestTxn(txn)) => self.add_to_txn(txn)?,
-                None => {}
-            }
-        }
-        Ok(())
+        self.add(Prefix::txn, request)
     }
 
     /// Strips the prefix from the key-value pairs of a response.
     pub fn take_from<'a>(&self, kvs: impl IntoIterator<Item = &'a mut RawKv>) {
         for kv in kvs {
-            let mut parsed = kv.to_kv();
-            if parsed.key.starts_with(&self.prefix) {
-                parsed.key = parsed.key.slice(self.prefix.len()..);
-                *kv = parsed.into();
-            }
+            self.prefix.strip_kv(kv);
         }
     }
 
     /// Strips the prefix from all key-value pairs of a transaction's response.
     pub fn take_from_txn(&self, response: &mut pb::TxnResponse) {
-        for op in &mut response.responses {
-            match &mut op.response {
-                Some(Response::ResponseRange(range)) => self.take_from(&mut range.kvs),
-                Some(Response::ResponsePut(put)) => self.take_from(&mut put.prev_kv),
-                Some(Response::ResponseDeleteRange(delete)) => self.take_from(&mut delete.prev_kvs),
-                Some(Response::ResponseTxn(txn)) => self.take_from_txn(txn),
-                None => {}
-            }
-        }
+        self.prefix.strip_txn(response);
     }
 
-    /// Rejects an empty key. It would become the bare prefix, which is not a key of the namespace.
-    fn check(&self, key: &Bytes) -> Result<(), Error> {
-        if key.is_empty() && !self.prefix.is_empty() {
-            return Err(api::Error::EmptyKey.into());
+    /// Without a prefix, the request stays as it is, and the server judges an empty key.
+    fn add<R>(
+        &self,
+        add_prefix: fn(&Prefix, &mut R) -> Result<(), api::Error>,
+        request: &mut R,
+    ) -> Result<(), Error> {
+        if !self.prefix.is_empty() {
+            add_prefix(&self.prefix, request)?;
         }
         Ok(())
-    }
-
-    fn add(&self, key: &mut Bytes, end: &mut Bytes) {
-        if self.prefix.is_empty() {
-            return;
-        }
-        *key = self.prefixed(key);
-        if **end == *b"\0" {
-            *end = prefix_end(&self.prefix);
-        } else if !end.is_empty() {
-            *end = self.prefixed(end);
-        }
-    }
-
-    fn prefixed(&self, key: &Bytes) -> Bytes {
-        [&*self.prefix, key].concat().into()
     }
 }
 

@@ -23,6 +23,9 @@ mod fast_encode;
 mod key_range;
 mod kv;
 mod limits;
+// Shared by the client and the proxy; not part of the released API.
+#[doc(hidden)]
+pub mod namespace;
 mod raft;
 mod raw_kv;
 mod request_id;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use api::etcdserverpb as pb;
+use api::namespace::Namespace;
 use api::{Error, TxnError};
 use bytes::{Bytes, BytesMut};
 use frontend::grpc::relay::CallInfo;
@@ -16,7 +17,6 @@ use tonic::{Code, Status};
 use super::cache::{Cache, Span};
 use super::deep_txn;
 use super::leasing::Leasing;
-use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
 /// Decodes only the header of any response.

@@ -16,6 +16,7 @@ use api::RawKv;
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
+use api::namespace::Namespace;
 use bytes::Bytes;
 use frontend::grpc::relay::CallInfo;
 use http::HeaderMap;
@@ -30,7 +31,6 @@ use tonic::{Code, Status};
 use super::cache::Span;
 use super::calls::{self, SingleWatch};
 use super::deep_txn;
-use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
 const REVOKE: &[u8] = b"REVOKE";

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
+use api::namespace::Namespace;
 use bytes::Bytes;
 use http::HeaderMap;
 use member_api::method::Method;
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::calls::{self, SingleWatch};
-use super::namespace::Namespace;
 use crate::upstream::Upstream;
 
 /// Delay before a failed operation is retried.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
+use api::namespace::Namespace;
 use api::v3electionpb::LeaderResponse;
 use bytes::Bytes;
 use client::Encoded;
@@ -16,7 +17,6 @@ use super::cache::{Cache, Span};
 use super::decode;
 use super::kv::{Kv, OnlyHeader};
 use super::lease;
-use super::namespace::Namespace;
 use super::registry::Registry;
 use crate::upstream::{MemberStream, Upstream};
 use crate::watch::WatchService;

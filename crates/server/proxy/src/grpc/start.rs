@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use api::namespace::Namespace;
 use frontend::grpc::relay::RelayServer;
 use go_compat::Url;
 use http::HeaderMap;
@@ -19,7 +20,6 @@ use super::calls;
 use super::http::{HttpEndpoints, PortHandler};
 use super::kv::Kv;
 use super::leasing::Leasing;
-use super::namespace::Namespace;
 use super::registry::{self, Registry};
 use super::service::Service;
 use crate::members::{self, Domain};

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
+use api::namespace::Namespace;
 use bytes::Bytes;
 use frontend::grpc::relay::{Requests, Responses};
 use http::HeaderMap;
@@ -17,7 +18,7 @@ use tonic::Status;
 use super::batch::Batch;
 use super::feed::Feed;
 use super::session::Session;
-use crate::grpc::{Cache, Namespace, Span};
+use crate::grpc::{Cache, Span};
 use crate::upstream::Upstream;
 
 /// What determines a watcher's events. Watchers with equal topics can share a feed. Keys are as members see them.

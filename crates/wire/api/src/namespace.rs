@@ -1,15 +1,14 @@
-//! `--namespace`: stores all client keys under a prefix.
+//! Key namespaces: adds a prefix to the keys of requests, and strips it from responses.
 
-use api::Error;
-use api::RawKv;
-use api::etcdserverpb as pb;
 use bytes::{Bytes, BytesMut};
 use pb::request_op::Request;
 use pb::response_op::Response;
 
+use crate::{Error, RawKv, etcdserverpb as pb};
+
 /// A key prefix, which may be empty.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Namespace {
+pub struct Namespace {
     prefix: Bytes,
     /// The first key after all keys with the prefix.
     end: Bytes,
@@ -18,20 +17,23 @@ pub(crate) struct Namespace {
 /// The range end that means no upper bound.
 const UNBOUNDED_END: &[u8] = b"\0";
 
+/// Returns the range end that selects all keys with `prefix`.
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+        return Bytes::from_static(UNBOUNDED_END);
+    };
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    end.into()
+}
+
 impl Namespace {
     pub fn new(prefix: &str) -> Self {
         Self::from_bytes(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
     pub fn from_bytes(prefix: Bytes) -> Self {
-        let end = match prefix.iter().rposition(|byte| *byte < 0xff) {
-            Some(last) => {
-                let mut end = prefix[..=last].to_vec();
-                end[last] += 1;
-                end.into()
-            }
-            None => Bytes::from_static(UNBOUNDED_END),
-        };
+        let end = prefix_end(&prefix);
         Self { prefix, end }
     }
 
