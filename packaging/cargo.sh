@@ -22,6 +22,8 @@ cargo_home=${CARGO_HOME:-$HOME/.cargo}
 export PATH=$compilers/bin:$PATH
 export CARGO_TARGET_DIR=$PWD/target/cross/$1
 export CARGO_BUILD_TARGET=$machine-unknown-linux-gnu
+# A package is built once and runs for years. Fat LTO would save another 1% of CPU time, but is not parallel.
+export CARGO_PROFILE_RELEASE_OPT_LEVEL=2 CARGO_PROFILE_RELEASE_LTO=thin
 # Either variable would replace the flags below and those of .cargo/config.toml.
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS
 # mimalloc and age embed timestamps. Cargo does not rebuild age when this changes, so it is the same for all commits.

@@ -7,6 +7,8 @@
 //!
 //! Architecture invariant: clocks, peers and randomness are arguments, so the simulator runs all of it.
 
+// Optimized tests: the model check runs much longer than it compiles.
+
 mod admission;
 mod arrival;
 mod decision;

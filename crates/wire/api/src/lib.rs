@@ -14,6 +14,8 @@
 //!
 //! **Architecture invariant:** this crate depends on no other crate of the workspace.
 
+// Optimized tests: one checks how much stack the optimized decoder needs.
+
 // Shared by the store, watches and the frontend; not part of the released API.
 #[doc(hidden)]
 pub mod chunks;

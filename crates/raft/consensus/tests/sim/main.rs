@@ -6,6 +6,8 @@
 //! Rerun a failing seed with `CONSENSUS_SIM_SEED=<n> cargo test -p stele-consensus --test
 //! sim`. `CONSENSUS_SIM_SEEDS=<count>` sets the number of seeds.
 
+// Optimized tests: the simulation runs much longer than it compiles.
+
 mod cluster;
 mod disk;
 mod hash;

@@ -58,7 +58,13 @@ fn depth_is_limited_and_fits_into_a_small_stack() {
             assert_eq!(error(&value), Error::TooDeep);
         }
     };
-    let thread = std::thread::Builder::new().stack_size(512 << 10);
+    // Without optimization, it must still fit into the default stack of a thread.
+    let stack_bytes = if cfg!(debug_assertions) {
+        2 << 20
+    } else {
+        512 << 10
+    };
+    let thread = std::thread::Builder::new().stack_size(stack_bytes);
     thread.spawn(check).unwrap().join().unwrap();
 }
 
