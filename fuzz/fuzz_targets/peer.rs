@@ -12,7 +12,8 @@ fuzz_target!(|input: &[u8]| {
     let Some((first, bytes)) = input.split_first() else {
         return;
     };
-    let (piece, whole) = (usize::from(*first) + 1, bytes.len().max(1));
+    let piece = usize::from(*first) + 1;
+    let whole = bytes.len().max(1);
     let messages = read(&mut MessageDecoder::default(), bytes, whole);
     assert_eq!(read(&mut MessageDecoder::default(), bytes, piece), messages);
     let entries = read(&mut MsgAppDecoder::new(1, 2), bytes, whole);

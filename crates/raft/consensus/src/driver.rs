@@ -366,8 +366,10 @@ impl Driver {
     fn take_inline_job(&self, out: &mut Output) -> Option<Persist> {
         let is_small = matches!(&out.persist[..], [job]
             if job.snapshot.is_none() && job.entries.len() <= MAX_INLINE_WAL_ENTRIES);
-        (is_small && self.core.is_single_member() && self.shortcuts.allow(Work::WalWrite))
-            .then(|| out.persist.remove(0))
+        if is_small && self.core.is_single_member() && self.shortcuts.allow(Work::WalWrite) {
+            return out.persist.pop();
+        }
+        None
     }
 
     /// Passes the core's output to the other threads and to the callbacks.

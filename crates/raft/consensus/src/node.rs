@@ -259,9 +259,9 @@ impl Node {
         let taken = self.inner.inbox.push(|queue| {
             let count = proposals.as_ref().map_or(0, Vec::len);
             let queued = queue.proposal_bytes + held;
-            let full = queue.proposals.len() + count > limits.max_queued_items
-                || (queued + size > limits.max_queued_bytes && queued > 0);
-            if full {
+            let exceeds_items = queue.proposals.len() + count > limits.max_queued_items;
+            let exceeds_bytes = queued + size > limits.max_queued_bytes && queued > 0;
+            if exceeds_items || exceeds_bytes {
                 return;
             }
             queue.proposal_bytes += size;

@@ -135,7 +135,9 @@ impl<'a> Loaded<'a> {
         if !settings.limits.report_only {
             settings.store.known_corrupt = markers.corrupt.clone().unwrap_or_default();
         }
-        settings.raft.pre_vote &= compat::has_pre_vote(boot.oldest_release) || boot.is_sole_voter;
+        if !compat::has_pre_vote(boot.oldest_release) && !boot.is_sole_voter {
+            settings.raft.pre_vote = false;
+        }
         let upgrades_at_once = boot.is_sole_voter
             && boot.peers.len() == 1
             && !boot.membership.downgrade().is_enabled();

@@ -246,8 +246,9 @@ impl Core {
         // etcd members crash on the removal of the last voter.
         let removes_last = voters.iter().eq([&id]);
         let voters: Vec<_> = voters.iter().map(|id| self.observed_voter(*id)).collect();
-        let is_unsafe = removes_last
-            || self.config.strict_reconfig && membership::check_quorum(&voters, change).is_err();
+        let fails_strict_check =
+            self.config.strict_reconfig && membership::check_quorum(&voters, change).is_err();
+        let is_unsafe = removes_last || fails_strict_check;
         if is_unsafe {
             tracing::warn!(
                 target: "raft",

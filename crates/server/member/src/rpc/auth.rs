@@ -137,8 +137,10 @@ impl Member {
         caller: &Caller,
         requirement: Requirement<'_>,
     ) -> Result<(), Error> {
-        if !self.auth.enabled() || requirement == Requirement::Overview && self.has_open_overview()
-        {
+        if !self.auth.enabled() {
+            return Ok(());
+        }
+        if requirement == Requirement::Overview && self.has_open_overview() {
             return Ok(());
         }
         let info = self.identify(caller).await?;

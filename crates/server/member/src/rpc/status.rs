@@ -42,7 +42,10 @@ impl State for Member {
     /// permissions may be stale. Without a leader it cannot catch up, but its data and its
     /// permissions are consistent with each other, and `allow_leaderless` accepts that.
     fn is_ready(&self, allow_leaderless: bool) -> bool {
-        self.serving.is_published() || allow_leaderless && self.node().leader() == 0
+        if self.serving.is_published() {
+            return true;
+        }
+        allow_leaderless && self.node().leader() == 0
     }
 
     async fn wait_until_ready(&self) -> Result<(), Error> {

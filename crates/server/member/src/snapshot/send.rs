@@ -52,7 +52,8 @@ pub(crate) fn start(member: &Arc<Member>, message: Message) {
 /// Fails if this member's data must not be sent. Without a list of the corrupt records, the receiver
 /// would compute its checksums from the image and accept them.
 fn check_data(member: &Member, is_last_resort: bool) -> Result<(), &'static str> {
-    if member.corruption.has_diverged() || member.corruption.has_corrupt_data() && !is_last_resort {
+    let withholds_corrupt_data = member.corruption.has_corrupt_data() && !is_last_resort;
+    if member.corruption.has_diverged() || withholds_corrupt_data {
         return Err("this member's data is corrupt");
     }
     Ok(())

@@ -43,7 +43,8 @@ pub(super) async fn serve(
                 Ok(Some(response)) => {
                     pending.pop_front();
                     responses.send(&response).await;
-                    (waiting_since, timeout) = (Instant::now(), FIRST_RESPONSE_TIMEOUT);
+                    waiting_since = Instant::now();
+                    timeout = FIRST_RESPONSE_TIMEOUT;
                 }
                 Err(status) if !stream.is_retryable(&status) => return Err(status),
                 Ok(None) | Err(_) => restart = true,
