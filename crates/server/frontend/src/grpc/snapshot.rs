@@ -60,6 +60,7 @@ impl<F: Frontend> Services<F> {
         let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
         let caller = call.caller();
         let need = Requirement::Root;
+        let may_have_missed_auth_change = !self.member.is_ready(false);
         self.member.authorize(&caller, need).await?;
         let mut memory = reserve_download().await?;
         let started = Instant::now();
@@ -78,7 +79,12 @@ impl<F: Frontend> Services<F> {
         let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
         threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
+        let user = self.member.pin_identity(&caller).await;
         while let Some(message) = encoded.recv().await {
+            // The copy includes free pages, which the member's catch-up fills with newer values.
+            if may_have_missed_auth_change {
+                self.member.authorize(&user, need).await?;
+            }
             out.send_encoded(message?).await;
         }
         memory.set_depends_on_client(false);

@@ -268,3 +268,45 @@ async fn watch_that_arrives_before_the_first_leader_is_authorized_after_the_catc
         "{response:?}"
     );
 }
+
+/// Begins an anonymous snapshot at a member without a leader, and reads it after the catch-up.
+async fn snapshot_across_the_catch_up(misses_auth_enable: bool) -> Result<(), tonic::Status> {
+    let mut setup = Setup::new(3);
+    let mut clients = Clients::new(&setup.cluster.servers[2].url());
+    // More than the stream's buffers take, so that the member reads the rest later.
+    for _ in 0..8 {
+        clients.put("large", &"v".repeat(1 << 20)).await.unwrap();
+    }
+    drop(clients);
+    setup.stop_with_the_key(2);
+    if misses_auth_enable {
+        setup.enable_auth();
+    }
+    let [first, second, member] = &mut setup.cluster.servers[..] else {
+        unreachable!("the cluster has three members");
+    };
+    first.kill();
+    second.kill();
+    start_without_leader(member);
+    let mut clients = Clients::with_window(&member.url(), 64 << 10);
+    let snapshot = clients.maintenance.snapshot(pb::SnapshotRequest {}).await;
+    let mut snapshot = snapshot.unwrap().into_inner();
+    snapshot.message().await.unwrap();
+
+    first.respawn();
+    member.wait_for_log("ready to serve client requests");
+    while snapshot.message().await?.is_some() {}
+    Ok(())
+}
+
+/// The free pages of the copy could otherwise show values that were written after `auth enable`.
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_that_began_without_a_leader_ends_at_a_missed_auth_enable() {
+    let error = snapshot_across_the_catch_up(true).await.unwrap_err();
+    assert_eq!(error.message(), Error::UserEmpty.text());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_that_began_without_a_leader_completes_while_it_is_permitted() {
+    snapshot_across_the_catch_up(false).await.unwrap();
+}
