@@ -16,13 +16,11 @@ use crate::compaction_batch::Batch;
 use crate::compaction_pass::{Swept, now};
 use crate::hash::Hasher;
 use crate::image::MAX_MAPPED_BYTES;
-use crate::quota::{Baseline, BatchDecision, POLL_INTERVAL};
+use crate::pins::MAX_BYTES_PER_VIEW;
+use crate::quota::{Baseline, BatchDecision};
 use crate::revision::{REVISION_LEN, RevisionKey};
 use crate::{Error, Revision, Store};
 
-/// Maximum number of bytes that a scan reads from one view of the database. A view keeps freed
-/// pages from being reused, and a stop request is only noticed between two views.
-const MAX_BYTES_PER_VIEW: usize = 1 << 20;
 /// Number of indexed records whose leaves are looked up together. WAL syncs queue behind these reads.
 const RECORDS_PER_LOOKUP: usize = 256;
 /// How many times longer than the previous one the next part of a split batch may be. Planning all
@@ -280,15 +278,8 @@ impl Deleter<'_> {
         let mut wanted = rest.len();
         loop {
             let began = now();
-            let no_rewrite = self.wait_for_defragmentation();
-            let Some(count) = self.fitting_count(&rest.as_slice()[..wanted]) else {
-                drop(no_rewrite);
-                if !self.store.compaction.pause(POLL_INTERVAL) {
-                    return Ok(false);
-                }
-                self.backend.reclaim();
-                continue;
-            };
+            let _no_rewrite = self.wait_for_defragmentation();
+            let count = self.fitting_part(&rest.as_slice()[..wanted]).len();
             let is_last = count == rest.len();
             self.commit_part(rest.by_ref().take(count), complete && is_last)?;
             if let Some(observer) = &self.store.config.observer {
@@ -313,11 +304,10 @@ impl Deleter<'_> {
         })
     }
 
-    /// Returns how many of the first `keys` the quota lets one commit delete, which is at least one, or
-    /// `None` if the commit must wait.
-    fn fitting_count(&self, mut keys: &[Bytes]) -> Option<usize> {
+    /// Returns as many of the first `keys` as the quota lets one commit delete, but at least one.
+    fn fitting_part<'k>(&self, mut keys: &'k [Bytes]) -> &'k [Bytes] {
         let Some(usage) = self.store.usage(&self.backend) else {
-            return Some(keys.len());
+            return keys;
         };
         // After an error, the commit meets the same damage and reports it.
         while let Ok(demand) = self.backend.demand_of_deletions(keys) {
@@ -327,11 +317,10 @@ impl Deleter<'_> {
                     self.store.release_all_views();
                     break;
                 }
-                BatchDecision::AwaitScans => return None,
                 BatchDecision::Split => keys = &keys[..keys.len() * 2 / 3],
             }
         }
-        Some(keys.len())
+        keys
     }
 
     fn commit_part(&self, keys: impl Iterator<Item = Bytes>, complete: bool) -> Result<(), Error> {

@@ -1,11 +1,10 @@
 //! Key-value hashes, which members compare to detect divergence.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 
-use backend::{Bucket, View};
 use primitives::Mutex;
 
+use crate::hash_scan::{HashScan, Step};
 use crate::index::Stamp;
 use crate::{Error, Revision, Store, crc};
 
@@ -73,47 +72,6 @@ impl RecentHashes {
             .iter()
             .find(|hash| hash.revision == revision)
             .copied()
-    }
-}
-
-/// The revisions that a compaction keeps, in ascending order.
-#[derive(Debug, Default)]
-struct KeepSet {
-    pub revisions: Vec<Revision>,
-    /// Whether any record is kept. May be true with empty `revisions`, which can be limited to the
-    /// relevant ones.
-    pub any: bool,
-}
-
-impl KeepSet {
-    /// Creates the set from revisions in any order.
-    pub fn new(mut revisions: Vec<Revision>, any: bool) -> Self {
-        revisions.sort_unstable();
-        revisions.dedup();
-        Self { revisions, any }
-    }
-}
-
-/// Tests membership in a [`KeepSet`] for revisions that are queried in ascending order.
-struct KeepCursor<'k> {
-    rest: &'k [Revision],
-}
-
-impl<'k> KeepCursor<'k> {
-    pub fn new(keep: &'k KeepSet) -> Self {
-        Self {
-            rest: &keep.revisions,
-        }
-    }
-
-    pub fn contains(&mut self, revision: Revision) -> bool {
-        let skip = self
-            .rest
-            .iter()
-            .take_while(|kept| **kept < revision)
-            .count();
-        self.rest = &self.rest[skip..];
-        self.rest.first() == Some(&revision)
     }
 }
 
@@ -209,71 +167,26 @@ impl Hashes<'_> {
         self.0.until_consistent(|| self.try_hash(revision))
     }
 
+    /// Returns [`backend::Backend::hash`]. Later compactions wait for it, because its view would pin
+    /// every page that they free.
+    pub fn hash_database(self) -> Result<u32, backend::Error> {
+        let state = self.0.read();
+        let _pin = self.0.pins.pin(state.compacted);
+        drop(state);
+        self.0.backend().hash()
+    }
+
     /// Returns `None` if the database was replaced during the read.
     fn try_hash(self, revision: i64) -> Result<Option<HashKv>, Error> {
-        let state = self.0.read();
-        let at = state.resolve(revision)?;
-        let compacted = state.compacted;
-        let current = state.current;
-        let epoch = state.epoch;
-        let values = state.values();
-        // The first pin keeps later compactions from deleting records until the view is taken. The
-        // second keeps compactions above `at` from changing the index until the keep set is built.
-        let records = self.0.pins.pin(compacted.min(at));
-        let index = self.0.pins.pin(at);
-        drop(state);
-        let _scan = std::sync::Arc::clone(&self.0.scans);
-        let view = values.view().with_checked_reads();
-        drop(records);
-        if self.0.is_replaced(&values, epoch) {
+        let Some(mut scan) = HashScan::begin(self.0, revision)? else {
             return Ok(None);
-        }
-        let keep = match self.keep_at(at, compacted, epoch) {
-            Err(Error::Closed) => return Ok(None),
-            keep => keep?,
         };
-        drop(index);
-        let hash = hash_records(&view, compacted, at, &keep)?;
-        Ok(Some(HashKv {
-            hash,
-            compact_revision: compacted,
-            hash_revision: at,
-            current_revision: current,
-        }))
-    }
-
-    /// Returns the changes that a compaction at `at` would keep for the hash, limited to those at
-    /// or below `compacted`.
-    fn keep_at(self, at: i64, compacted: i64, epoch: u64) -> Result<KeepSet, Error> {
-        let mut keep = Vec::new();
-        let mut any = false;
-        if compacted > 0 {
-            self.0.each_entry(epoch, &mut |entry| {
-                if let Some(kept) = entry.kept_for_hash(at) {
-                    any = true;
-                    keep.extend(Some(kept).filter(|kept| kept.main <= compacted));
-                }
-            })?;
-        }
-        Ok(KeepSet::new(keep, any))
-    }
-}
-
-fn hash_records(view: &View, compacted: i64, until: i64, keep: &KeepSet) -> Result<u32, Error> {
-    let mut hasher = Hasher::new(compacted, until, keep.any);
-    let mut keep = KeepCursor::new(keep);
-    let mut result = Ok(());
-    view.for_each(Bucket::Key, b"", None, &mut |key, value| {
-        result = Revision::parse(key).map(|(revision, tombstone)| {
-            if hasher.includes(revision, tombstone, keep.contains(revision)) {
-                hasher.append(key, value);
+        loop {
+            match scan.step()? {
+                Step::Paused => {}
+                Step::Finished(hash) => return Ok(Some(hash)),
+                Step::Replaced => return Ok(None),
             }
-        });
-        if result.is_ok() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
         }
-    })?;
-    result.map(|()| hasher.finish())
+    }
 }

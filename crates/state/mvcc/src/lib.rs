@@ -31,6 +31,7 @@ mod error;
 mod event;
 mod export;
 mod hash;
+mod hash_scan;
 mod history;
 mod history_plan;
 mod image;

@@ -1,8 +1,8 @@
 //! The registry of readers that a compaction or a snapshot must not overtake.
 //!
-//! A short read takes a [`Pin`], and a compaction waits for it. A response that is read while it is
-//! sent takes a [`Hold`], which never delays anything. Before its records are removed, a hold gets a
-//! view of the database that still has them. Backups register their views here too.
+//! A read that waits for no client takes a [`Pin`], and a compaction waits for it. A response that is
+//! read while it is sent takes a [`Hold`], which never delays anything. Before its records are removed,
+//! a hold gets a view of the database that still has them. Backups register their views here too.
 //!
 //! A view keeps freed pages from being reused, so [`Space::objects_to`] limits all of them. The
 //! [quota](crate::quota) also releases them as soon as a write or a compaction needs their pages.
@@ -22,6 +22,9 @@ use crate::rows::{self, Row};
 use crate::state::ValueSource;
 use crate::{Error, Revision, Store, superseded};
 
+/// Maximum number of bytes that a scan reads from one view of the database, which keeps freed pages
+/// from being reused.
+pub(crate) const MAX_BYTES_PER_VIEW: usize = 1 << 20;
 /// Time for which a view may go unread while writers need the space.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The room that a database without a quota is taken to have.
@@ -241,14 +244,15 @@ impl Pins {
         }
     }
 
-    /// Blocks until no revision below `revision` is pinned. No new pin can appear there, because
-    /// such reads are rejected as soon as the compaction is applied.
-    pub(crate) fn wait_below(&self, revision: i64) {
-        let mut revisions = self.revisions.lock();
-        while revisions.range(..revision).next().is_some() {
-            threads::roles::assert_may_block();
-            revisions = self.unpinned.wait(revisions);
-        }
+    /// Blocks until no revision below `revision` is pinned, or returns false after `timeout`. No new
+    /// pin can appear there, because such reads are rejected as soon as the compaction is applied.
+    pub(crate) fn wait_below(&self, revision: i64, timeout: Duration) -> bool {
+        threads::roles::assert_may_block();
+        let is_pinned = |pins: &mut BTreeMap<i64, usize>| pins.range(..revision).next().is_some();
+        let (mut revisions, _) =
+            self.unpinned
+                .wait_timeout_while(self.revisions.lock(), timeout, is_pinned);
+        !is_pinned(&mut revisions)
     }
 
     /// Holds the revisions from `oldest` on, as far as they are not compacted yet.

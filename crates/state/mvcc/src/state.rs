@@ -174,14 +174,6 @@ impl ValueSource {
         }
     }
 
-    /// Returns a view of all current records of the bucket.
-    pub fn view(&self) -> View {
-        match self {
-            Self::Live(backend) => backend.latest(Bucket::Key),
-            Self::Frozen(view) => view.clone(),
-        }
-    }
-
     pub fn is_frozen(&self) -> bool {
         matches!(self, Self::Frozen(_))
     }

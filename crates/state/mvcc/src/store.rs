@@ -92,8 +92,6 @@ pub struct Store {
     pub(crate) compaction: Compaction,
     /// Whether the NOSPACE alarm is active.
     pub(crate) has_alarm: AtomicBool,
-    /// Each running scan for a hash holds a clone.
-    pub(crate) scans: Arc<()>,
     pub(crate) sink: OnceLock<Arc<dyn EventSink>>,
     pub(crate) corrupt: Registry,
     /// Locked while the index is being rebuilt.
@@ -120,7 +118,6 @@ impl Store {
             recent_hashes: RecentHashes::default(),
             compaction: Compaction::default(),
             has_alarm: AtomicBool::new(false),
-            scans: Arc::default(),
             sink: OnceLock::new(),
             corrupt: Registry::default(),
             rebuild: Mutex::default(),

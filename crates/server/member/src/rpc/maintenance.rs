@@ -128,9 +128,9 @@ impl Maintenance for Member {
     }
 
     async fn hash(&self) -> Result<u32, api::Error> {
-        let maintenance = self.maintenance.clone();
+        let store = Arc::clone(&self.store);
         self.runtime
-            .blocking("hash", move || maintenance.hash_database())
+            .blocking("hash", move || store.hashes().hash_database())
             .await?
             .map_err(|e| unknown(&e))
     }

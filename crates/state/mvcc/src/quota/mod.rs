@@ -15,7 +15,6 @@ mod policy;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -24,8 +23,8 @@ use backend::Backend;
 pub use self::policy::{Admission, Baseline, BatchDecision, Pace, Remedy, Usage, can_append};
 use crate::{Maintenance, Store};
 
-/// How often a write or a batch that waits is decided again.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a waiting write is decided again while a compaction runs.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Store {
     /// Returns the usage of this store's `backend`, unless it has no quota.
@@ -38,7 +37,6 @@ impl Store {
             compaction,
             was_compacted: self.compaction.finished() > 0,
             has_views: self.pins.has_views(),
-            has_scans: Arc::strong_count(&self.scans) > 1,
             has_alarm: self.has_alarm.load(Ordering::Relaxed),
             file: backend.usage(),
         })
@@ -84,12 +82,6 @@ impl Maintenance {
     /// Tells the quota whether the NOSPACE alarm is active.
     pub fn set_alarm(&self, is_active: bool) {
         self.0.has_alarm.store(is_active, Ordering::Relaxed);
-    }
-
-    /// Returns [`Backend::hash`]. Near the quota, compactions wait for it.
-    pub fn hash_database(&self) -> Result<u32, backend::Error> {
-        let _scan = Arc::clone(&self.0.scans);
-        self.0.backend().hash()
     }
 
     /// Blocks until it is worth deciding a waiting write again. Fails if the backend has failed.

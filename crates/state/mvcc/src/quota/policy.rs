@@ -12,7 +12,6 @@ const RESERVED_FREE_BYTES: u64 = 256 << 10;
 
 /// The space of a database that has a quota, at one moment.
 #[derive(Clone, Debug)]
-#[allow(clippy::struct_excessive_bools)] // They are independent facts.
 pub struct Usage {
     /// The quota in bytes.
     pub quota: u64,
@@ -24,8 +23,6 @@ pub struct Usage {
     pub was_compacted: bool,
     /// Whether a response or a backup has a view that can be taken from it.
     pub has_views: bool,
-    /// Whether a hash scans the file. Its view cannot be taken, but it waits for no client.
-    pub has_scans: bool,
     /// Whether the NOSPACE alarm is active.
     pub has_alarm: bool,
 }
@@ -90,8 +87,6 @@ pub enum BatchDecision {
     Commit,
     /// Release the pinned views, and then commit it.
     ReleaseViews,
-    /// Wait, because a scan pins the pages that earlier batches have freed. etcd's commits wait too.
-    AwaitScans,
     /// Commit only a part of it.
     Split,
 }
@@ -169,9 +164,6 @@ impl Usage {
         let headroom = self.ceiling(self.baseline().size).saturating_sub(file.size);
         if growth > headroom && self.has_costly_views() {
             return BatchDecision::ReleaseViews;
-        }
-        if growth > headroom && self.has_scans && file.pinned > self.step() {
-            return BatchDecision::AwaitScans;
         }
         BatchDecision::Commit
     }

@@ -35,7 +35,6 @@ fn file(size: u64, in_use: u64) -> Usage {
         compaction: None,
         was_compacted: true,
         has_views: false,
-        has_scans: false,
         has_alarm: false,
     }
 }
@@ -65,11 +64,6 @@ impl Usage {
         self.with(|it| it.compaction.as_mut().unwrap().was_suspended = true)
     }
 
-    fn hashing(mut self, pinned_mib: u64) -> Self {
-        self.has_scans = true;
-        self.with(|it| it.file.pinned = pinned_mib * MIB)
-    }
-
     fn pinning(mut self, mib: u64) -> Self {
         self.has_views = true;
         self.with(|it| it.file.pinned = mib * MIB)
@@ -80,7 +74,7 @@ impl Usage {
 #[test]
 fn decisions_follow_the_table() {
     use Admission::{Appends, AwaitsBacklog, Full, ReusesFreePages};
-    use BatchDecision::{AwaitScans, Commit, ReleaseViews, Split};
+    use BatchDecision::{Commit, ReleaseViews, Split};
     const GO: Pace = Pace::Proceed;
     const COMMIT: Pace = Pace::Wait(Remedy::Commit);
     const COMPACTION: Pace = Pace::Wait(Remedy::Compaction);
@@ -115,10 +109,6 @@ fn decisions_follow_the_table() {
         (file(90, 90).compacting_since(40, 40).suspended(), Appends, COMPACTION, Split),
         (file(101, 101).compacting_since(101, 101), AwaitsBacklog, COMPACTION, Split),
         (file(101, 50).compacting_since(101, 101), AwaitsBacklog, GO, Commit),
-        // A hash holds a compaction up only when the pages that it pins are needed.
-        (file(60, 60).compacting_since(40, 40).hashing(20), Appends, GO, Commit),
-        (file(68, 68).compacting_since(40, 40).hashing(28), Appends, GO, AwaitScans),
-        (file(68, 68).compacting_since(40, 40).hashing(0), Appends, GO, Commit),
         // Views are released if they pin much, and only when that space is needed.
         (file(60, 60).compacting_since(40, 40).pinning(20), Appends, GO, Commit),
         (file(70, 70).compacting_since(40, 40).pinning(30), Appends, VIEWS, ReleaseViews),
