@@ -13,14 +13,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::RawKv;
-use backend::View;
+use backend::{Bucket, View};
+use bytes::Bytes;
 use primitives::{Condvar, Mutex};
 
 use crate::deferred::Range;
 use crate::index::Location;
 use crate::rows::{self, Row};
 use crate::state::ValueSource;
-use crate::{Error, Revision, Store, superseded};
+use crate::{Error, PairCursor, Revision, Store, superseded};
 
 /// Maximum number of bytes that a scan reads from one view of the database, which keeps freed pages
 /// from being reused.
@@ -148,6 +149,17 @@ impl Hold {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Reads the next part of a large pair. Fails with [`Error::Closed`] if the hold was released.
+    pub fn read_part(&self, store: &Store, cursor: &mut PairCursor) -> Result<Bytes, Error> {
+        self.0.reads.fetch_add(1, Ordering::Relaxed);
+        let holding = self.0.holding.lock();
+        let revision = cursor.location().0.revision();
+        let view = holding.values(store, self.0.epoch)?.view_until(revision);
+        let record = view.borrow(Bucket::Key, revision.key(false).as_ref())?;
+        let part = cursor.take(record.unwrap_or_default());
+        part.ok_or(Error::CorruptRecord(revision))
     }
 
     /// Returns the pinned view, if there is one.

@@ -10,13 +10,13 @@ use api::RawKv;
 use api::chunks::{CHUNK_BYTES, Chunker, Owner, field_len};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::Bytes;
-use mvcc::Location;
+use mvcc::{Location, PairCursor};
 use prost::Message as _;
 
 use crate::history::{History, HistoryError};
 use crate::item::Events;
 use crate::previous::{Previous, StoredPairs};
-use crate::{Event, EventKind, large_pairs};
+use crate::{Event, EventKind};
 
 /// Size of the events whose previous pairs are read together.
 const READ_BYTES: usize = 8 << 10;
@@ -71,8 +71,13 @@ impl Located<'_> {
             + previous.map_or(0, field_len)
     }
 
-    /// Appends the event to a response. `read` has its previous pair next, if that is stored.
-    fn put(&self, read: &mut impl Iterator<Item = Option<RawKv>>, out: &mut Chunker) {
+    /// Appends the event to a response. `read` has its previous pair next, if that is stored. A large
+    /// one is left to the returned cursor, because a slow stream would keep it in memory.
+    fn put(
+        &self,
+        read: &mut impl Iterator<Item = Option<RawKv>>,
+        out: &mut Chunker,
+    ) -> Option<PairCursor> {
         out.put_prefix(EVENTS_FIELD, self.len());
         if self.event.kind == EventKind::Delete {
             out.put(&DELETE_TYPE);
@@ -80,16 +85,20 @@ impl Located<'_> {
         out.put_field(KV_FIELD, self.event.kv.encoded(), Owner::Shared);
         if let Some(pair) = self.known {
             out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Shared);
-        } else if let Some(size) = self.stored.map(Location::size) {
-            match read
-                .next()
-                .flatten()
-                .filter(|it| it.encoded().len() == size)
-            {
-                Some(pair) => out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Shared),
-                None => out.put_field(PADDING_FIELD, &vec![0; size].into(), Owner::Response),
-            }
+            return None;
         }
+        let location = self.stored?;
+        let size = location.size();
+        let pair = read.next().flatten();
+        match pair.filter(|it| it.encoded().len() == size) {
+            Some(pair) if size >= CHUNK_BYTES => {
+                out.put_prefix(PREV_KV_FIELD, size);
+                return Some(PairCursor::new(location, &pair));
+            }
+            Some(pair) => out.put_field(PREV_KV_FIELD, pair.encoded(), Owner::Response),
+            None => out.put_field(PADDING_FIELD, &vec![0; size].into(), Owner::Response),
+        }
+        None
     }
 }
 
@@ -154,14 +163,7 @@ impl Source {
             .take(events)
             .filter_map(|it| it.stored)
             .collect();
-        let hold = self.stored.hold();
-        match pairs[..] {
-            // Such a pair exceeds `READ_BYTES`, so it is always read alone.
-            [pair] if pair.size() >= CHUNK_BYTES => {
-                Ok(vec![large_pairs::read(history, pair, hold)?])
-            }
-            _ => history.read(&pairs, hold),
-        }
+        history.read(&pairs, self.stored.hold())
     }
 }
 
@@ -181,6 +183,8 @@ pub struct Encoder {
     left: usize,
     /// The next previous pairs from the store.
     read: std::vec::IntoIter<Option<RawKv>>,
+    /// The rest of the last event's previous pair.
+    large_pair: Option<PairCursor>,
     output: Chunker,
 }
 
@@ -222,6 +226,7 @@ impl Encoder {
             position,
             left: 0,
             read: Vec::new().into_iter(),
+            large_pair: None,
             output: Chunker::default(),
         })
     }
@@ -267,20 +272,48 @@ impl Encoder {
     ///
     /// Fails with [`HistoryError::Repairing`] while a previous pair is being repaired; the caller
     /// retries shortly. Fails with [`HistoryError::Compacted`] if the message cannot be completed,
-    /// because its pairs were compacted and the store needed their space.
+    /// because its pairs were compacted and the store needed their space. Fails with
+    /// [`HistoryError::Corrupt`] if a large previous pair has changed while it was being sent.
     pub fn next_chunk(&mut self, history: &dyn History) -> Result<Bytes, HistoryError> {
-        while self.left > 0
-            && let Some(located) = self.source.get(self.position)
-            && self.output.has_room(field_len(located.len()))
-        {
-            if located.stored.is_some() && self.read.len() == 0 {
-                self.read = self.source.read(self.position, history)?.into_iter();
+        loop {
+            let has_advanced = match self.large_pair {
+                Some(cursor) => self.put_part(cursor, history)?,
+                None => self.put_event(history)?,
+            };
+            if !has_advanced {
+                return Ok(self.output.take());
             }
-            located.put(&mut self.read, &mut self.output);
-            self.position = located.next;
-            self.left = self.left - 1;
         }
-        Ok(self.output.take())
+    }
+
+    /// Appends the message's next event, if there is one and the chunk has room for it.
+    fn put_event(&mut self, history: &dyn History) -> Result<bool, HistoryError> {
+        let next = self.source.get(self.position).filter(|_| self.left > 0);
+        let Some(located) = next.filter(|it| self.output.has_room(field_len(it.len()))) else {
+            return Ok(false);
+        };
+        if located.stored.is_some() && self.read.len() == 0 {
+            self.read = self.source.read(self.position, history)?.into_iter();
+        }
+        self.large_pair = located.put(&mut self.read, &mut self.output);
+        self.position = located.next;
+        self.left -= 1;
+        Ok(true)
+    }
+
+    /// Appends the next part of a large previous pair, if the chunk has room for it.
+    fn put_part(
+        &mut self,
+        mut cursor: PairCursor,
+        history: &dyn History,
+    ) -> Result<bool, HistoryError> {
+        if !self.output.has_room(cursor.next_len()) {
+            return Ok(false);
+        }
+        let part = history.read_part(&mut cursor, self.source.stored.hold())?;
+        self.output.put(&part);
+        self.large_pair = Some(cursor).filter(|it| it.next_len() > 0);
+        Ok(true)
     }
 
     /// Like [`Self::next_chunk`], but returns `None` instead of waiting for the disk.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use api::{KeyRange, RawKv};
-use mvcc::{Hold, Location};
+use bytes::Bytes;
+use mvcc::{Hold, Location, PairCursor};
 
 use crate::revision::Revision;
 
@@ -61,6 +62,17 @@ pub trait History: Send + Sync {
         pairs: &[Location],
         hold: Option<&Hold>,
     ) -> Result<Vec<Option<RawKv>>, HistoryError>;
+
+    /// Reads the next part of a pair that [`History::read`] has returned. The default reads all of it again.
+    fn read_part(
+        &self,
+        cursor: &mut PairCursor,
+        hold: Option<&Hold>,
+    ) -> Result<Bytes, HistoryError> {
+        let pair = self.read(&[cursor.location()], hold)?.pop().flatten();
+        let part = pair.and_then(|pair| cursor.take(pair.encoded()));
+        part.ok_or(HistoryError::Corrupt)
+    }
 
     /// Returns whether the store is small enough to stay in the page cache.
     fn fits_in_memory(&self) -> bool {
@@ -132,6 +144,18 @@ impl History for mvcc::Store {
             Err(error) => Err(error),
         }
         .map_err(|_| HistoryError::Compacted)
+    }
+
+    fn read_part(
+        &self,
+        cursor: &mut PairCursor,
+        hold: Option<&Hold>,
+    ) -> Result<Bytes, HistoryError> {
+        let hold = hold.ok_or(HistoryError::Compacted)?;
+        hold.read_part(self, cursor).map_err(|error| match error {
+            mvcc::Error::CorruptRecord(_) => HistoryError::Corrupt,
+            _ => HistoryError::Compacted,
+        })
     }
 
     fn fits_in_memory(&self) -> bool {

@@ -10,7 +10,6 @@ mod hub;
 mod hub_state;
 mod index;
 mod item;
-mod large_pairs;
 mod listing;
 mod log;
 mod previous;

@@ -3,7 +3,7 @@
 use crate::{KeyMeta, Revision};
 
 /// The revision, checksum and size of a change. Packing it into 20 bytes keeps an entry at 96.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C, packed(4))]
 pub(crate) struct Stamp {
     main: i64,
@@ -48,7 +48,7 @@ impl Stamp {
 }
 
 /// The position, checksum and size of a pair's record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Location(pub(crate) Stamp);
 
 impl Location {

@@ -79,31 +79,38 @@ async fn frozen_watchers_of_old_revisions_do_not_keep_another_from_catching_up()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_previous_value_from_the_store_is_not_copied_for_each_watcher() {
+async fn slow_watchers_keep_no_copy_of_their_large_previous_values() {
     let builder = Server::builder(own::etcd()).arg("--memory-budget-bytes=67108864");
     let mut server = builder.start().unwrap();
-    let value = "v".repeat(1_400_000);
+    let value = |number: usize| format!("{number:07}").repeat(200_000);
     let mut clients = Clients::new(&server.url());
-    clients.put("large", &value).await.unwrap();
-    let revision = clients.put("large", "").await.unwrap();
-    // After a restart, only the file has the previous value.
+    for number in 0..100 {
+        let key = format!("large/{number:03}");
+        clients.put(&key, &value(number)).await.unwrap();
+    }
+    let deleted = clients
+        .kv
+        .delete_range(client::delete_prefix("large/"))
+        .await;
+    let revision = deleted.unwrap().into_inner().header.unwrap().revision;
+    // After a restart, only the file has the previous values.
     clients.flush_to_disk().await.unwrap();
     server.kill();
     server.restart().unwrap();
 
-    let create = pb::WatchCreateRequest {
-        prev_kv: true,
-        ..watch_prefix("large", revision)
-    };
     let mut streams = Vec::new();
-    for _ in 0..150 {
+    for number in 0..100 {
+        let create = pb::WatchCreateRequest {
+            prev_kv: true,
+            ..watch_prefix(&format!("large/{number:03}"), revision)
+        };
         let clients = Clients::with_window(&server.url(), 64 << 10);
-        streams.push(WatchStream::open(&clients, create.clone()).await.unwrap());
+        streams.push(WatchStream::open(&clients, create).await.unwrap());
     }
     let last = streams.last_mut().unwrap();
     assert!(last.expect().await.created);
     let previous = last.expect().await.events.remove(0).prev_kv.unwrap();
-    assert_eq!(previous.value().len(), value.len());
+    assert!(previous.value() == value(99).as_bytes());
     let heap_mib = heap::current(server.pid().unwrap()) >> 20;
     assert!(heap_mib < 128, "{heap_mib} MiB");
 }
