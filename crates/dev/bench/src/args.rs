@@ -120,6 +120,9 @@ pub enum Section {
     /// The largest Kubernetes cluster that each server can serve. It is not among the default
     /// sections.
     Capacity,
+    /// The messages, system calls and wake-ups per write of each kind of thread. It needs `perf` and
+    /// root or sudo, and is not among the default sections.
+    Counts,
     /// The CPU time per write of each of Stele's threads, under a saturating Kubernetes load. It is
     /// not among the default sections.
     Threads,

@@ -1,8 +1,8 @@
 //! Runner for `interop/kubeload`, which sends a Kubernetes cluster's requests with etcd's Go client.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Lines};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -40,40 +40,60 @@ pub struct Outcome {
 
 /// Runs the load against the members of one cluster.
 pub fn run(servers: &[Server], time: Duration, flags: &[String]) -> Result<Outcome, Error> {
-    let urls: Vec<String> = servers.iter().map(Server::url).collect();
-    let mut child = Command::new(BINARY.clone()?)
-        .arg(format!("--endpoints={}", urls.join(",")))
-        .arg(format!("--duration={}ms", time.as_millis()))
-        .args(flags)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()?;
-    guard::watch(&child);
-    let outcome = observe(&mut child, servers);
-    // It has exited already, unless a server could not be sampled.
-    let _ = child.kill();
-    child.wait()?;
-    guard::release(child.id());
-    outcome
+    let mut load = Load::start(servers, time, flags)?;
+    let (outcome, usage) = Usage::during(servers, || load.finish())?;
+    Ok(Outcome { usage, ..outcome })
 }
 
-/// Samples the servers between the two lines that enclose the measured period.
-fn observe(child: &mut Child, servers: &[Server]) -> Result<Outcome, Error> {
-    let failed = |problem: String| Error::Tool {
+/// A running load. It prints one line before its measured period, and its result after it.
+pub struct Load {
+    child: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Load {
+    /// Starts the load, and returns when its measured period begins.
+    pub fn start(servers: &[Server], time: Duration, flags: &[String]) -> Result<Self, Error> {
+        let urls: Vec<String> = servers.iter().map(Server::url).collect();
+        let mut child = Command::new(BINARY.clone()?)
+            .arg(format!("--endpoints={}", urls.join(",")))
+            .arg(format!("--duration={}ms", time.as_millis()))
+            .args(flags)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        guard::watch(&child);
+        let stdout = child.stdout.take().expect("the output is piped");
+        let lines = BufReader::new(stdout).lines();
+        let mut load = Self { child, lines };
+        load.next_line()?;
+        Ok(load)
+    }
+
+    /// Waits for the end of the measured period. The result has no usage.
+    pub fn finish(&mut self) -> Result<Outcome, Error> {
+        let json = self.next_line()?;
+        serde_json::from_str(&json).map_err(|error| failure(error.to_string()))
+    }
+
+    fn next_line(&mut self) -> Result<String, Error> {
+        let line = self.lines.next();
+        Ok(line.ok_or_else(|| failure("it exited without a result".to_owned()))??)
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        // It has exited already, unless a server could not be sampled.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        guard::release(self.child.id());
+    }
+}
+
+fn failure(problem: String) -> Error {
+    Error::Tool {
         args: "kubeload".to_owned(),
         problem,
-    };
-    let mut lines = child
-        .stdout
-        .take()
-        .into_iter()
-        .flat_map(|out| BufReader::new(out).lines());
-    let mut next = || {
-        let line = lines.next();
-        Ok(line.ok_or_else(|| failed("it exited without a result".to_owned()))??)
-    };
-    next()?;
-    let (json, usage) = Usage::during(servers, next)?;
-    let outcome = serde_json::from_str(&json).map_err(|error| failed(error.to_string()))?;
-    Ok(Outcome { usage, ..outcome })
+    }
 }

@@ -8,6 +8,7 @@
 //!
 //! * `kubernetes`: the requests of a Kubernetes cluster at their real rate, with etcd's Go client;
 //! * `capacity`: the largest Kubernetes cluster that each server can serve;
+//! * `counts`: the messages, system calls and wake-ups per write of each kind of thread;
 //! * `threads`: the CPU time per write of each kind of thread, under a saturating Kubernetes load;
 //! * `journal`: one client's puts on file systems with a journal;
 //! * `throughput`: closed loops with etcd's `benchmark` tool;
@@ -44,6 +45,7 @@ mod args;
 mod background;
 mod capacity;
 mod cluster;
+mod counts;
 mod database;
 mod degraded;
 mod fairness;
@@ -62,6 +64,7 @@ mod memory;
 mod mutual_tls;
 mod pair;
 mod pressure;
+mod privileged;
 mod process;
 mod profile;
 mod report;
@@ -159,6 +162,7 @@ fn run(args: &Args) -> Result<(), Error> {
         let tables = match section {
             Section::Kubernetes => kubernetes::run(args, &binaries)?,
             Section::Capacity => capacity::run(args, &binaries),
+            Section::Counts => counts::run(args, &binaries)?,
             Section::Threads => threads::run(args, &binaries)?,
             Section::Journal => journal::run(args, &binaries)?,
             Section::Growth => growth::run(args, &binaries)?,

@@ -1,12 +1,16 @@
 //! Process statistics from `/proc`.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use primitives::Mutex;
 
 use crate::Error;
+
+/// The unit of the times in `/proc/PID/stat`.
+const STAT_TICK: Duration = Duration::from_millis(10);
 
 /// Counters of a process at one moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,31 +51,70 @@ pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
     })
 }
 
-/// Returns how often the current threads of a process have gone to sleep, which is how often they
-/// were woken.
-pub fn wake_ups(pid: u32) -> u64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    threads
-        .filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok())
-        .filter_map(|status| field(&status, "voluntary_ctxt_switches:"))
-        .sum()
+/// Counters of a thread at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Thread {
+    /// Its name without a number.
+    pub kind: String,
+    /// User and system time.
+    pub cpu: Duration,
+    /// The system time, which the kernel only samples at its ticks.
+    pub kernel: Duration,
+    /// How often it has gone to sleep, which is how often it was woken.
+    pub wake_ups: u64,
 }
 
-/// Returns the CPU time of a process's threads, summed by their names without the number. The key
-/// `all` has that of the process, which includes the threads that have exited.
+impl Thread {
+    /// Returns what the thread has used since an earlier sample, if it existed then.
+    pub fn since(self, earlier: Option<&Self>) -> Self {
+        let earlier = earlier.cloned().unwrap_or_default();
+        Self {
+            kind: self.kind,
+            cpu: self.cpu.saturating_sub(earlier.cpu),
+            kernel: self.kernel.saturating_sub(earlier.kernel),
+            wake_ups: self.wake_ups.saturating_sub(earlier.wake_ups),
+        }
+    }
+
+    fn read(dir: &Path) -> Option<Self> {
+        let read = |name| std::fs::read_to_string(dir.join(name)).ok();
+        let name = read("comm")?;
+        let kind = name.trim_end_matches(|it: char| !it.is_alphabetic());
+        let stat = read("stat")?;
+        let (_, after_name) = stat.rsplit_once(')')?;
+        let kernel_ticks: u32 = after_name.split_whitespace().nth(12)?.parse().ok()?;
+        Some(Self {
+            kind: kind.to_owned(),
+            cpu: Duration::from_nanos(field(&read("schedstat")?, "")?),
+            kernel: kernel_ticks * STAT_TICK,
+            wake_ups: field(&read("status")?, "voluntary_ctxt_switches:")?,
+        })
+    }
+}
+
+/// Reads the counters of a process's current threads, by their IDs.
+pub fn threads(pid: Option<u32>) -> Result<BTreeMap<u32, Thread>, Error> {
+    let pid = pid.ok_or(Error::ServerExited)?;
+    let entries = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    let threads = entries.filter_map(|entry| {
+        let id = entry.file_name().to_str()?.parse().ok()?;
+        Some((id, Thread::read(&entry.path())?))
+    });
+    Ok(threads.collect())
+}
+
+/// Returns how often the current threads of a process were woken.
+pub fn wake_ups(pid: u32) -> u64 {
+    let threads = threads(Some(pid)).unwrap_or_default();
+    threads.values().map(|thread| thread.wake_ups).sum()
+}
+
+/// Returns the CPU time of a process's threads, summed by their kind. The key `all` has that of the
+/// process, which includes the threads that have exited.
 pub fn cpu_by_thread(pid: Option<u32>) -> Result<BTreeMap<String, Duration>, Error> {
     let mut times = BTreeMap::from([("all".to_owned(), sample(pid)?.cpu)]);
-    let pid = pid.ok_or(Error::ServerExited)?;
-    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-        let read = |name| std::fs::read_to_string(thread.path().join(name)).ok();
-        let nanos = read("schedstat").and_then(|text| field(&text, ""));
-        if let Some((name, nanos)) = read("comm").zip(nanos) {
-            let kind = name.trim_end_matches(|it: char| !it.is_alphabetic());
-            *times.entry(kind.to_owned()).or_default() += Duration::from_nanos(nanos);
-        }
+    for thread in threads(pid)?.into_values() {
+        *times.entry(thread.kind).or_default() += thread.cpu;
     }
     Ok(times)
 }

@@ -7,6 +7,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::privileged::{self, output};
+
 /// The size of the sectors that the kernel's disk statistics count, whatever the device has.
 const SECTOR_BYTES: u64 = 512;
 /// The size of a temporary volume, in MiB. Three members fit without being short of space.
@@ -77,18 +79,18 @@ impl Volume {
         let mut file = File::create(&image)?;
         let zeros = vec![0; 1 << 20];
         (0..VOLUME_MIB).try_for_each(|_| file.write_all(&zeros))?;
-        output(as_root(mkfs).arg(&image))?;
+        output(privileged::command(mkfs).arg(&image))?;
         file.sync_all()?;
 
         let attach = ["losetup", "--find", "--show", "--direct-io=on"];
-        let device = output(as_root(&attach).arg(&image))?;
-        let mounted = output(as_root(&["mount", &device]).arg(dir.path()));
+        let device = output(privileged::command(&attach).arg(&image))?;
+        let mounted = output(privileged::command(&["mount", &device]).arg(dir.path()));
         // The kernel defers this until the volume is unmounted.
-        let detached = output(&mut as_root(&["losetup", "--detach", &device]));
+        let detached = output(&mut privileged::command(&["losetup", "--detach", &device]));
         mounted?;
         let volume = Self { dir };
         detached?;
-        output(as_root(&["chmod", "1777"]).arg(volume.path()))?;
+        output(privileged::command(&["chmod", "1777"]).arg(volume.path()))?;
         Ok(volume)
     }
 
@@ -100,25 +102,8 @@ impl Volume {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        if let Err(error) = output(as_root(&["umount", "--lazy"]).arg(self.path())) {
+        if let Err(error) = output(privileged::command(&["umount", "--lazy"]).arg(self.path())) {
             eprintln!("{error}");
         }
     }
-}
-
-fn as_root(words: &[&str]) -> Command {
-    let is_root = rustix::process::geteuid().is_root();
-    let mut command = Command::new(if is_root { "env" } else { "sudo" });
-    command.args(words);
-    command
-}
-
-/// Runs a command that must succeed, and returns its output.
-fn output(command: &mut Command) -> io::Result<String> {
-    let output = command.output()?;
-    if !output.status.success() {
-        let problem = String::from_utf8_lossy(&output.stderr);
-        return Err(io::Error::other(format!("{command:?}: {}", problem.trim())));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -75,13 +75,13 @@ const THREE_TLS_LARGE: (&str, &str) = (
 );
 
 /// All parts.
-pub const PARTS: [Part; 15] = [
-    CAPACITY, KUBERNETES, HEAP, THREADS, THROUGHPUT, JOURNAL, TAILS, NOISY, PRESSURE, HISTORY,
-    LARGE, DEGRADED, FAILOVER, RESTART, IDLE,
+pub const PARTS: [Part; 16] = [
+    CAPACITY, KUBERNETES, HEAP, COUNTS, THREADS, THROUGHPUT, JOURNAL, TAILS, NOISY, PRESSURE,
+    HISTORY, LARGE, DEGRADED, FAILOVER, RESTART, IDLE,
 ];
 
 /// The tables that show further results of the part with the same arguments.
-pub const SECOND_TABLES: [Part; 3] = [JOURNAL_FLOOR, HISTORY_START, LARGE_BACKUPS];
+pub const SECOND_TABLES: [Part; 4] = [COUNTS_TOTAL, JOURNAL_FLOOR, HISTORY_START, LARGE_BACKUPS];
 
 /// The largest clusters. The chart shows the sizes that the search tried.
 pub const CAPACITY: Part = Part {
@@ -152,6 +152,46 @@ const HEAP: Part = Part {
         ("Steady heap (MiB)", "steady heap MiB", Pair(0)),
         ("Peak heap (MiB)", "peak heap MiB", Pair(0)),
     ],
+};
+
+/// Stele's threads. [`COUNTS_TOTAL`] compares their sum with etcd's.
+const COUNTS: Part = Part {
+    name: "counts",
+    args: &["--only=counts", "--rounds=3", "--seconds=15"],
+    heading: "Threads",
+    rows: &[
+        ("Leader's `peer`", "leader, peer"),
+        ("Leader's `log`", "leader, log"),
+        ("Leader's `consensus`", "leader, consensus"),
+        ("Leader's `frontend-N`", "leader, frontend"),
+        ("Leader's others", "leader, other"),
+        ("Both followers' `peer`", "followers, peer"),
+        ("Both followers' `log`", "followers, log"),
+        ("Both followers' `consensus`", "followers, consensus"),
+        ("Both followers' `frontend-N`", "followers, frontend"),
+        ("Both followers' others", "followers, other"),
+    ],
+    columns: &[
+        ("CPU (µs)", CPU_PER_WRITE, Ours(0)),
+        ("In the kernel (µs)", "kernel µs/write", Ours(0)),
+        ("Messages", "messages/write", Ours(1)),
+        ("System calls", "system calls/write", Ours(1)),
+        ("Wake-ups", "wake-ups/write", Ours(1)),
+    ],
+};
+
+const COUNTS_TOTAL: Part = Part {
+    name: "counts-total",
+    rows: &[("All", "all")],
+    columns: &[
+        ("CPU (µs)", CPU_PER_WRITE, Pair(0)),
+        ("CPU ratio", CPU_PER_WRITE, Ratio),
+        ("In the kernel (µs)", "kernel µs/write", Pair(0)),
+        ("Messages", "messages/write", Pair(1)),
+        ("System calls", "system calls/write", Pair(1)),
+        ("Wake-ups", "wake-ups/write", Pair(1)),
+    ],
+    ..COUNTS
 };
 
 const THREADS: Part = Part {
