@@ -12,8 +12,8 @@ use disk::File;
 
 /// Size of one fill, in bytes. The sync that follows a fill waits for all of it.
 const FILL_BYTES: u64 = 256 * 1024;
-/// Largest mean size of the appends between two syncs, in bytes, for which the log is filled. This
-/// is about the size of a journal commit, so larger appends would lose bandwidth to the zeros.
+/// Largest mean size of the appends between two syncs, in bytes, for which the log is filled. A fill
+/// doubles the log's write volume, which costs larger appends more time than a second flush.
 const MAX_BYTES_PER_SYNC: u64 = 16 * 1024;
 /// Least number of syncs per fill, which limits the zeros to `MAX_BYTES_PER_SYNC` for each sync.
 const MIN_SYNCS: u64 = FILL_BYTES / MAX_BYTES_PER_SYNC;
