@@ -19,8 +19,6 @@ const LOCKS_PER_PAUSE: usize = 8;
 const INDEX_PAUSE: Duration = Duration::from_micros(200);
 /// How often to check whether `scheduledCompactRev` is durable.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How often a compaction that waits for readers checks for a stop request.
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A change at or before the compacted revision.
 #[derive(Clone, Copy, Debug)]
@@ -62,11 +60,8 @@ pub(crate) fn run(store: &Store, job: &Job) -> Result<bool, Error> {
         job.revision <= store.compact_revision(),
         "reads below it must already fail"
     );
-    // A hash can take minutes, which neither a stop nor the leader's snapshot must wait for.
-    while !store.pins.wait_below(job.revision, STOP_POLL_INTERVAL) {
-        if !store.compaction.pause(Duration::ZERO) {
-            return Ok(false);
-        }
+    if !store.pins.wait_below(job.revision, &store.compaction) {
+        return Ok(false);
     }
     store.pins.protect_below(store, job.revision);
     tracing::info!(revision = job.revision, "compact tree index");

@@ -277,6 +277,9 @@ impl Deleter<'_> {
         let mut rest = keys.into_iter();
         let mut wanted = rest.len();
         loop {
+            if !self.store.pins.wait_for_scan_views(&self.store.compaction) {
+                return Ok(false);
+            }
             let began = now();
             let _no_rewrite = self.wait_for_defragmentation();
             let count = self.fitting_part(&rest.as_slice()[..wanted]).len();

@@ -2,14 +2,16 @@
 //!
 //! One view for the whole scan would pin every page that is freed meanwhile, and could fill the quota.
 //! The scan therefore reads through many short views. They agree on the records that it hashes: only a
-//! later compaction would delete one of those, and as in etcd, that compaction waits for the scan.
+//! later compaction would delete one of those, and as in etcd, that compaction waits for the scan. An
+//! earlier one waits only for the present view, before each of its commits.
 
 use std::ops::ControlFlow;
 
 use backend::{Bucket, View};
 
 use crate::hash::{HashKv, Hasher};
-use crate::pins::{MAX_BYTES_PER_VIEW, Pin};
+use crate::marks::Pin;
+use crate::pins::MAX_BYTES_PER_VIEW;
 use crate::{Error, Revision, Store};
 
 /// A hash in progress.
@@ -67,6 +69,7 @@ impl<'s> HashScan<'s> {
 
     /// Hashes the next records through a new view.
     pub fn step(&mut self) -> Result<Step, Error> {
+        let _view_pin = self.store.pins.pin_scan_view();
         let Some(values) = self.store.values(self.epoch) else {
             return Ok(Step::Replaced);
         };
@@ -146,6 +149,7 @@ mod tests {
     use backend::Position;
 
     use super::*;
+    use crate::compaction::Stop;
     use crate::{CompactionJob, Config, Restored};
 
     /// A store with six versions of one key, each of which fills half a view.
@@ -226,6 +230,20 @@ mod tests {
         drop(reader);
         job.wait().unwrap();
         assert_eq!(finish(scan), store.hashes().hash_kv(0).unwrap());
+    }
+
+    #[test]
+    fn commit_of_a_compaction_waits_for_the_view_of_a_scan() {
+        let fixture = Fixture::new();
+        let Store {
+            pins, compaction, ..
+        } = &*fixture.restored.store;
+        // With a stop request, a wait fails instead of blocking.
+        compaction.stop(Stop::Closing);
+        let view = pins.pin_scan_view();
+        assert!(!pins.wait_for_scan_views(compaction));
+        drop(view);
+        assert!(pins.wait_for_scan_views(compaction));
     }
 
     #[test]

@@ -38,6 +38,7 @@ mod image;
 mod index;
 mod key_order;
 mod maintenance;
+mod marks;
 mod observer;
 mod op_counts;
 mod options;

@@ -7,18 +7,19 @@
 //! A view keeps freed pages from being reused, so [`Space::objects_to`] limits all of them. The
 //! [quota](crate::quota) also releases them as soon as a write or a compaction needs their pages.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::RawKv;
 use backend::{Bucket, View};
 use bytes::Bytes;
-use primitives::{Condvar, Mutex};
+use primitives::Mutex;
 
+use crate::compaction::Compaction;
 use crate::deferred::Range;
 use crate::index::Location;
+use crate::marks::{Marks, Pin};
 use crate::rows::{self, Row};
 use crate::state::ValueSource;
 use crate::{Error, PairCursor, Revision, Store, superseded};
@@ -26,6 +27,8 @@ use crate::{Error, PairCursor, Revision, Store, superseded};
 /// Maximum number of bytes that a scan reads from one view of the database, which keeps freed pages
 /// from being reused.
 pub(crate) const MAX_BYTES_PER_VIEW: usize = 1 << 20;
+/// How often a compaction that waits for readers checks for a stop request.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for which a view may go unread while writers need the space.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The room that a database without a quota is taken to have.
@@ -222,8 +225,11 @@ impl Slots {
 #[derive(Debug, Default)]
 pub struct Pins {
     /// The revisions that are being read outside the index lock.
-    revisions: Mutex<BTreeMap<i64, usize>>,
-    unpinned: Condvar,
+    revisions: Marks,
+    /// The number of commits that compactions have begun.
+    commits: AtomicI64,
+    /// For each view of a hash's scan, that number when the view was taken.
+    scan_views: Marks,
     holds: Slots,
     /// The holds that have got a view.
     views: Slots,
@@ -249,22 +255,25 @@ impl Pins {
     /// Pins a revision. The caller must still hold the index lock (read or write) under which it
     /// found `revision` readable.
     pub(crate) fn pin(&self, revision: i64) -> Pin<'_> {
-        *self.revisions.lock().entry(revision).or_default() += 1;
-        Pin {
-            pins: self,
-            revision,
-        }
+        self.revisions.pin(revision)
     }
 
-    /// Blocks until no revision below `revision` is pinned, or returns false after `timeout`. No new
-    /// pin can appear there, because such reads are rejected as soon as the compaction is applied.
-    pub(crate) fn wait_below(&self, revision: i64, timeout: Duration) -> bool {
-        threads::roles::assert_may_block();
-        let is_pinned = |pins: &mut BTreeMap<i64, usize>| pins.range(..revision).next().is_some();
-        let (mut revisions, _) =
-            self.unpinned
-                .wait_timeout_while(self.revisions.lock(), timeout, is_pinned);
-        !is_pinned(&mut revisions)
+    /// Makes a compaction's next commit wait for a view that is about to be taken.
+    pub(crate) fn pin_scan_view(&self) -> Pin<'_> {
+        self.scan_views.pin(self.commits.load(Ordering::SeqCst))
+    }
+
+    /// Blocks until no revision below `revision` is pinned. No new pin can appear there, because
+    /// such reads are rejected as soon as the compaction is applied. Returns false after a stop request.
+    pub(crate) fn wait_below(&self, revision: i64, queue: &Compaction) -> bool {
+        wait_unless_stopped(&self.revisions, revision, queue)
+    }
+
+    /// Blocks until the present views of scans are gone, before a compaction's commit. A scan thus
+    /// never keeps the pages of more than one such commit. Returns false after a stop request.
+    pub(crate) fn wait_for_scan_views(&self, queue: &Compaction) -> bool {
+        let begun = self.commits.fetch_add(1, Ordering::SeqCst) + 1;
+        wait_unless_stopped(&self.scan_views, begun, queue)
     }
 
     /// Holds the revisions from `oldest` on, as far as they are not compacted yet.
@@ -400,28 +409,17 @@ impl Pins {
     }
 }
 
+/// A hash can take minutes, which neither a stop nor the leader's snapshot must wait for.
+fn wait_unless_stopped(marks: &Marks, mark: i64, queue: &Compaction) -> bool {
+    while !marks.wait_below(mark, STOP_POLL_INTERVAL) {
+        if !queue.pause(Duration::ZERO) {
+            return false;
+        }
+    }
+    true
+}
+
 fn is_out_of_memory(store: &Store) -> bool {
     let usage = store.config.responses.usage();
     usage.used > usage.limit.saturating_mul(MAX_POOL_MULTIPLE)
-}
-
-/// Keeps one revision readable, and a compaction waiting.
-#[derive(Debug)]
-pub(crate) struct Pin<'p> {
-    pins: &'p Pins,
-    revision: i64,
-}
-
-impl Drop for Pin<'_> {
-    fn drop(&mut self) {
-        let mut revisions = self.pins.revisions.lock();
-        debug_assert!(revisions.contains_key(&self.revision));
-        if let Some(count) = revisions.get_mut(&self.revision) {
-            *count -= 1;
-            if *count == 0 {
-                revisions.remove(&self.revision);
-                self.pins.unpinned.notify_all();
-            }
-        }
-    }
 }
