@@ -167,12 +167,10 @@ impl Hashes<'_> {
         self.0.until_consistent(|| self.try_hash(revision))
     }
 
-    /// Returns [`backend::Backend::hash`]. Later compactions wait for it, because its view would pin
+    /// Returns [`backend::Backend::hash`]. Compactions wait for it, because its one view would pin
     /// every page that they free.
     pub fn hash_database(self) -> Result<u32, backend::Error> {
-        let state = self.0.read();
-        let _pin = self.0.pins.pin(state.compacted);
-        drop(state);
+        let _view_pin = self.0.pins.pin_scan_view();
         self.0.backend().hash()
     }
 

@@ -60,7 +60,7 @@ impl<F: Frontend> Services<F> {
         let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
         let caller = call.caller();
         let need = Requirement::Root;
-        let may_have_missed_auth_change = !self.member.is_ready(false);
+        let mut has_caught_up = self.member.is_ready(false);
         self.member.authorize(&caller, need).await?;
         let mut memory = reserve_download().await?;
         let started = Instant::now();
@@ -79,11 +79,12 @@ impl<F: Frontend> Services<F> {
         let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
         threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
-        let user = self.member.pin_identity(&caller).await;
         while let Some(message) = encoded.recv().await {
-            // The copy includes free pages, which the member's catch-up fills with newer values.
-            if may_have_missed_auth_change {
-                self.member.authorize(&user, need).await?;
+            // A catch-up can reveal that the caller has no permission. It also writes newer values to
+            // free pages, which the copy includes.
+            if !has_caught_up {
+                has_caught_up = self.member.is_ready(false);
+                self.member.authorize(&caller, need).await?;
             }
             out.send_encoded(message?).await;
         }
