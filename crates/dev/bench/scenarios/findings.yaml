@@ -12,3 +12,10 @@
   voters: 1
   watchers: [{count: 1, kind: quiet}]
   writers: [{bytes: 430000, keys: 160, per_s: 20}]
+- name: "a compaction of tiny records between large ones, near the quota"
+  compaction: {every_s: 3, keeps_history: true}
+  preload: {bytes: 11000, keys: 1400, neighbor_bytes: 30}
+  puts_per_s: 5
+  quota_mib: 26
+  sync_ms: {0: 45}
+  voters: 1
