@@ -251,7 +251,7 @@ impl Connection {
             let mut excess = -self.window;
             for (start, length) in self.queued_data_frames().into_iter().rev() {
                 end = start;
-                excess = excess - i64::from(length);
+                excess -= i64::from(length);
                 if excess <= 0 {
                     break;
                 }

@@ -129,8 +129,8 @@ mod tests {
         for number in 0..2_000_000_u32 {
             let now = start + Duration::from_micros(10) * number;
             if let Some(weight) = sampler.sample(now, 300, took) {
-                estimate = estimate + weight;
-                samples = samples + 1;
+                estimate += weight;
+                samples += 1;
             }
             if number % 100_000 == 0 {
                 assert_eq!(sampler.sample(now, 16 << 20, took), Some(1.0));

@@ -146,7 +146,7 @@ impl Source {
                 return (message, true);
             }
             message.length = length;
-            message.events = message.events + 1;
+            message.events += 1;
         }
         (message, false)
     }

@@ -95,8 +95,8 @@ impl EventLog {
             if oldest.revision > revision {
                 return true;
             }
-            count = count - 1;
-            bytes = bytes - oldest.bytes;
+            count -= 1;
+            bytes -= oldest.bytes;
         }
         false
     }

@@ -227,7 +227,7 @@ fn page_count(sizes: impl Iterator<Item = usize>) -> usize {
         if count >= MIN_CHILDREN && next > used.next_multiple_of(PAGE_BYTES) {
             break;
         }
-        count = count + 1;
+        count += 1;
         used = next;
     }
     count

@@ -149,8 +149,8 @@ impl Queue {
             account.deferred.remove(&ticket);
             account.admitted += entry.bytes;
             *total += entry.shared_bytes();
-            self.deferred = self.deferred - 1;
-            self.counter = self.counter + 1;
+            self.deferred -= 1;
+            self.counter += 1;
             entry.state = State::Waiting(self.counter);
             self.line.insert((client.1, self.counter), ticket);
         }

@@ -228,7 +228,7 @@ impl Run<'_> {
             let (count, first, last) = errors
                 .entry((&it.kind, &it.error))
                 .or_insert((0, it.began, 0.0));
-            *count = *count + 1;
+            *count += 1;
             *first = first.min(it.began);
             *last = last.max(it.began);
         }

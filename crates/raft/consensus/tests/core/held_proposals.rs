@@ -150,7 +150,8 @@ fn leader_holds_proposals_while_its_uncommitted_entries_fill_their_share() {
         ..Config::new(1)
     };
     let mut core = leader_with(config, &[1, 2, 3], &[]);
-    let committed = core.committed();
+    let committed = core.last_position().index;
+    acknowledge(&mut core, 2, committed);
     for _ in 0..2 {
         core.propose(proposals(1));
         settle(&mut core);

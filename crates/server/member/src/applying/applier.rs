@@ -195,7 +195,7 @@ impl Applier {
             self.observe(&entry);
             self.snapshots.add_entry(entry.data.len());
             last = Some(entry.index);
-            count = count + 1;
+            count += 1;
             if count.is_multiple_of(ENTRIES_PER_WAKE) {
                 self.announce_applied(entry.index, &mut wakes);
             }

@@ -176,7 +176,7 @@ impl<'a> Stream<'a> {
         let Request {
             id, header, result, ..
         } = self.requests.pop_front_if(|it| it.result.is_some())?;
-        self.first = self.first + 1;
+        self.first += 1;
         self.stuck_timer = None;
         if self.requests.is_empty() {
             // An idle stream keeps the memory for one request.

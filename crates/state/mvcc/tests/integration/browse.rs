@@ -21,8 +21,8 @@ fn stored(view: &backend::View) -> BTreeMap<Vec<u8>, Usage> {
         let size = record.len() as u64;
         usage.keys = is_put;
         usage.live_bytes = is_put * size;
-        usage.records = usage.records + 1;
-        usage.bytes = usage.bytes + size;
+        usage.records += 1;
+        usage.bytes += size;
         std::ops::ControlFlow::Continue(())
     })
     .unwrap();

@@ -235,8 +235,8 @@ fn watchers_of_a_slow_stream_are_parked_only_a_few_times() {
         sim.settle();
         let responses = drain(&mut receiver).len();
         assert!(responses > 0, "a parked watcher was not resumed");
-        received = received + responses;
-        drains = drains + 1;
+        received += responses;
+        drains += 1;
     }
     assert_eq!(received, count);
     let group = StreamConfig::default().items;

@@ -119,7 +119,7 @@ fn apply(bytes: &mut Vec<u8>, corruption: &Corruption) {
             let to = to % pages;
             let copy = bytes[from * PAGE_SIZE..(from + 1) * PAGE_SIZE].to_vec();
             bytes[to * PAGE_SIZE..(to + 1) * PAGE_SIZE].copy_from_slice(&copy);
-            if to >= 2 && from % 2 == 0 {
+            if to >= 2 && from.is_multiple_of(2) {
                 bytes[to * PAGE_SIZE..to * PAGE_SIZE + 8]
                     .copy_from_slice(&(to as u64).to_le_bytes());
             }

@@ -111,6 +111,8 @@ fn run(binary: &Path, restart: bool) -> (Vec<Line>, Vec<Line>) {
     // The last step of a first start; readiness does not wait for it.
     server.wait_for_log("\"new-storage-version\":\"3.7.0\"");
     if restart {
+        // Until then, etcd has no signal handler, and would exit without committing its versions.
+        server.wait_for_log("successfully notified init daemon");
         server.stop();
         server.restart().unwrap();
     }

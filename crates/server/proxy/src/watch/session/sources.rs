@@ -161,7 +161,7 @@ impl Session {
             response.watch_id = id.unwrap_or(NO_WATCHER);
             if id.is_none() {
                 response.canceled = true;
-                response.cancel_reason = DUPLICATE_ID.to_owned();
+                response.cancel_reason = String::from(DUPLICATE_ID);
                 self.detach(route);
             }
             self.respond(&response);
