@@ -120,6 +120,14 @@ fn scans_and_deletions_touch_only_the_pages_that_they_need() {
         let placements = db.read().unwrap().placements(b"key", &keys).unwrap();
         assert_eq!(placements, vec![Placement::Alone; keys.len()]);
     });
+    // A deletion searches in the same way, but the first write transaction would read the whole file.
+    check(&path, "a search for keys", leaf_bytes / 2, |db| {
+        let tx = db.read().unwrap();
+        let bucket = tx.bucket(b"key").unwrap().unwrap();
+        for key in &keys {
+            assert!(bucket.bucket(key).unwrap().is_none());
+        }
+    });
 }
 
 /// Without the kernel's read-ahead, a scan would otherwise wait for the disk at each page.
