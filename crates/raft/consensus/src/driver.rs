@@ -51,7 +51,7 @@ pub(crate) struct Driver {
     rejected: u64,
     /// Index of the last local snapshot.
     snapshot_index: u64,
-    /// What the WAL was last told to retain.
+    /// The last retention that was sent to the WAL.
     retained: Retained,
     /// When a rejected message was last logged.
     rejection_logged_at: Option<Instant>,
