@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use api::etcdserverpb as pb;
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::scrape::{self, Family, scrape};
-use testkit::{Cluster, Server, need, own, wait, web};
+use testkit::{Cluster, Etcdctl, Server, need, own, wait, web};
 
 type Families = BTreeMap<String, Family>;
 
@@ -72,7 +73,7 @@ fn differences(ours: &Families, real: &Families, only: impl Fn(&str) -> bool) ->
             format!("{:?}", ours.bounds()),
             format!("{:?}", real.bounds()),
         );
-        // Ignore the harness's readiness probe, whose client sends no API version.
+        // Ignore the harness's own client, which sends no API version.
         let by_etcdctl = |labels: &scrape::Labels| !labels.values().any(|value| value == "unknown");
         let labels = |family: &Family| -> BTreeSet<scrape::Labels> {
             family.labels(mask).into_iter().filter(by_etcdctl).collect()
@@ -104,7 +105,11 @@ fn run_workload(server: &Server, etcdctl: &Path) {
             clients.put("a", "v").await.unwrap();
         }
     });
-    let ctl = server.etcdctl(etcdctl);
+    let mut ctl = server.etcdctl(etcdctl);
+    // A command that times out on a busy machine would be counted on only one of the servers.
+    for name in ["ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"] {
+        ctl.env.push((name.to_owned(), "1m".to_owned()));
+    }
     for line in [
         "put a 1",
         "get a",
@@ -120,8 +125,6 @@ fn run_workload(server: &Server, etcdctl: &Path) {
         "put a 3",
         "compaction 3 --physical",
         "compaction 3",
-        // Provoke these rejections on both servers: on a busy machine, etcd's readiness probe may
-        // have been rejected too.
         "get a --rev=999",
         "put a 4 --lease=77",
         "lease list",
@@ -158,15 +161,7 @@ fn run_workload(server: &Server, etcdctl: &Path) {
     ctl.ok(&["lease", "keep-alive", "--once", lease]);
     ctl.ok(&["lease", "timetolive", lease]);
     ctl.ok(&["lease", "revoke", lease]);
-    let mut watch = ctl.command(["watch", "a", "--rev=5"]).spawn().unwrap();
-    let events = "etcd_debugging_mvcc_events_total";
-    let seen = wait::until(wait::TIMEOUT, || {
-        let seen = total(&scrape(&server.endpoint()), events) > 0.0;
-        seen.then_some(())
-    });
-    watch.kill().unwrap();
-    watch.wait().unwrap();
-    assert!(seen.is_some(), "no event was sent");
+    watch_history(&ctl);
     for path in [
         "/health",
         "/livez",
@@ -175,6 +170,17 @@ fn run_workload(server: &Server, etcdctl: &Path) {
     ] {
         assert_eq!(web::get(&server.endpoint(), path).status, 200);
     }
+}
+
+/// Watches the history of a key until its last event has arrived.
+fn watch_history(ctl: &Etcdctl) {
+    ctl.ok(&["put", "a", "last"]);
+    let mut watch = ctl.command(["watch", "a", "--rev=5"]).spawn().unwrap();
+    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let has_last_event = lines.any(|line| line.unwrap() == "last");
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    assert!(has_last_event, "the watch ended early");
 }
 
 fn total(families: &Families, name: &str) -> f64 {
@@ -255,34 +261,44 @@ fn scrape_when_settled(server: &Server) -> Families {
     wait::until(wait::TIMEOUT, try_scrape).expect("the cluster has a version")
 }
 
+/// Describes each sample whose increase differs between the servers.
+fn unequal_increases(ours: &BTreeMap<String, f64>, real: &BTreeMap<String, f64>) -> String {
+    let mut out = String::new();
+    let names: BTreeSet<&String> = ours.keys().chain(real.keys()).collect();
+    for name in names {
+        let ours = ours.get(name);
+        let real = real.get(name);
+        if ours != real {
+            let _ = writeln!(out, "{name}: ours {ours:?}, real {real:?}");
+        }
+    }
+    out
+}
+
 #[test]
 fn single_member_metrics_match_etcd() {
     let real = need!(interop::etcd(Version::V37));
     let etcdctl = need!(interop::etcdctl(Version::V37));
-    let scrape_after_work = |binary: &Path| {
-        let server = Server::builder(binary)
-            .arg("--metrics=extensive")
-            .start()
-            .unwrap_or_else(|error| panic!("{error}"));
+    let start_and_work = |binary: &Path| {
+        // `start` would probe with reads, which a slow server counts after they were abandoned.
+        let server = Server::builder(binary).arg("--metrics=extensive").spawn();
+        server.wait_for_log("ready to serve client requests");
         let before = scrape_when_settled(&server);
         run_workload(&server, &etcdctl);
-        (before, scrape(&server.endpoint()))
+        (server, before)
     };
-    let ours = scrape_after_work(&own::etcd());
-    let real = scrape_after_work(&real);
-    let different = differences(&ours.1, &real.1, |_| true);
-    assert!(different.is_empty(), "{different}");
-    let ours = increases(&ours.0, &ours.1);
-    let real = increases(&real.0, &real.1);
-    let different: Vec<_> = ours
-        .iter()
-        .filter(|(name, value)| real.get(*name) != Some(value))
-        .map(|(name, value)| (name, value, real.get(name)))
-        .collect();
-    assert!(
-        ours.len() == real.len() && different.is_empty(),
-        "{different:#?}"
-    );
+    let (ours, ours_before) = start_and_work(&own::etcd());
+    let (real, real_before) = start_and_work(&real);
+    let compare = || {
+        let ours = scrape(&ours.endpoint());
+        let real = scrape(&real.endpoint());
+        let ours_increases = increases(&ours_before, &ours);
+        let real_increases = increases(&real_before, &real);
+        differences(&ours, &real, |_| true) + &unequal_increases(&ours_increases, &real_increases)
+    };
+    // A server may count a request after it has responded.
+    let agreed = wait::until(wait::TIMEOUT, || compare().is_empty().then_some(()));
+    assert!(agreed.is_some(), "{}", compare());
 }
 
 #[test]
