@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests, and ends with the time of each suite and a count.
+# Runs the tests, and ends with the time of each suite, a count, and the output of any failed test.
 #
 #   scripts/test.sh           the quick tier, which needs only Rust and a C compiler
 #   scripts/test.sh --rest    all other tests
@@ -74,12 +74,12 @@ run_rest() {
 }
 
 summarize() {
-  # The failures are thousands of lines up by now.
-  grep -aE -A 12 '^---- .* stdout ----$|has overflowed its stack$' "$scratch/log" | cut -c 1-300 || true
-  grep -aE '^test .* FAILED$|^error: test failed' "$scratch/log" || true
   sort "$STELE_SKIP_LOG" | uniq -c
   LC_ALL=C awk -v skipped="$(wc -l <"$STELE_SKIP_LOG")" -v status="$status" -v seconds="$SECONDS" \
     -f scripts/test-summary.awk "$scratch/log"
+  # The failures are thousands of lines up by now, and a CI service may keep only the end of the output.
+  grep -aE -A 12 '^---- .* stdout ----$|has overflowed its stack$' "$scratch/log" | cut -c 1-300 || true
+  grep -aE '^test .* FAILED$|^error: test failed' "$scratch/log" || true
 }
 
 case "$*" in
