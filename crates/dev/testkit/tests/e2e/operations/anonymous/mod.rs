@@ -269,8 +269,10 @@ async fn watch_that_arrives_before_the_first_leader_is_authorized_after_the_catc
     );
 }
 
-/// Begins an anonymous snapshot at a member without a leader, and reads it after the catch-up.
-async fn snapshot_across_the_catch_up(misses_auth_enable: bool) -> Result<(), tonic::Status> {
+type Snapshot = tonic::Streaming<pb::SnapshotResponse>;
+
+/// Begins an anonymous snapshot at the third member while it has no leader, and lets it catch up.
+async fn snapshot_across_the_catch_up(misses_auth_enable: bool) -> (Setup, Snapshot) {
     let mut setup = Setup::new(3);
     let mut clients = Clients::new(&setup.cluster.servers[2].url());
     // More than the stream's buffers take, so that the member reads the rest later.
@@ -295,6 +297,10 @@ async fn snapshot_across_the_catch_up(misses_auth_enable: bool) -> Result<(), to
 
     first.respawn();
     member.wait_for_log("ready to serve client requests");
+    (setup, snapshot)
+}
+
+async fn read_to_end(mut snapshot: Snapshot) -> Result<(), tonic::Status> {
     while snapshot.message().await?.is_some() {}
     Ok(())
 }
@@ -302,11 +308,20 @@ async fn snapshot_across_the_catch_up(misses_auth_enable: bool) -> Result<(), to
 /// The free pages of the copy could otherwise show values that were written after `auth enable`.
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshot_that_began_without_a_leader_ends_at_a_missed_auth_enable() {
-    let error = snapshot_across_the_catch_up(true).await.unwrap_err();
+    let (_setup, snapshot) = snapshot_across_the_catch_up(true).await;
+    let error = read_to_end(snapshot).await.unwrap_err();
     assert_eq!(error.message(), Error::UserEmpty.text());
 }
 
+/// As in etcd, a token that expires during the download, or a later change of users, does not end it.
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshot_that_began_without_a_leader_completes_while_it_is_permitted() {
-    snapshot_across_the_catch_up(false).await.unwrap();
+async fn snapshot_that_was_permitted_after_the_catch_up_is_not_checked_again() {
+    let (setup, mut snapshot) = snapshot_across_the_catch_up(false).await;
+    let mut received = 0;
+    while received < 4 << 20 {
+        received += snapshot.message().await.unwrap().unwrap().blob.len();
+    }
+    setup.enable_auth();
+    wait_until_it_knows_the_users(&setup.cluster.servers[2]);
+    read_to_end(snapshot).await.unwrap();
 }
