@@ -1,6 +1,7 @@
 //! The snapshot stream, with timeouts for connecting and for stalls.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ use crate::connect::Log;
 
 /// The longest wait for the next chunk, unless `--dial-timeout` is longer.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of consecutive timers that make up that wait. A pause of this process, as with Ctrl-Z,
+/// expires only one of them, however long it lasts.
+const STALL_STEPS: u32 = 10;
 /// Time without a connection after which the command says why it waits.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// Pause before the next request to a member that has not found its cluster yet.
@@ -133,14 +137,39 @@ async fn within<T>(
     limit: Duration,
     chunk: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, String> {
-    match timeout(limit, chunk).await {
-        Ok(Ok(chunk)) => Ok(chunk),
+    let mut chunk = pin!(chunk);
+    for _ in 0..STALL_STEPS {
+        if let Ok(result) = timeout(limit / STALL_STEPS, &mut chunk).await {
+            return result.map_err(describe);
+        }
+    }
+    Err(format!(
+        "snapshot stream stalled: no data for {} (a longer --dial-timeout raises this limit)",
+        GoDuration(limit)
+    ))
+}
+
+fn describe(error: Error) -> String {
+    match error {
         // etcdctl shows the status code here and nowhere else.
-        Ok(Err(Error::Rpc(status))) => Err(status.to_string()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!(
-            "snapshot stream stalled: no data for {} (a longer --dial-timeout raises this limit)",
-            GoDuration(limit)
-        )),
+        Error::Rpc(status) => status.to_string(),
+        error => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn pause_of_the_client_is_no_stall_of_the_member() {
+        let limit = Duration::from_millis(100);
+        let chunk = async {
+            // This stops the whole runtime, as a pause of the process does.
+            std::thread::sleep(2 * limit);
+            sleep(limit / 5).await;
+            Ok(())
+        };
+        assert_eq!(within(limit, chunk).await, Ok(()));
     }
 }
