@@ -91,7 +91,7 @@ impl MigrateV2 {
     /// no v2 keys.
     pub fn run(&self, interrupt: &Interrupt) -> Result<Option<Migrated>, Error> {
         let fs = files::real();
-        let old = DataDir::new(&self.data_dir, self.wal_dir.as_deref());
+        let old = DataDir::for_replacement(&self.data_dir, self.wal_dir.as_deref());
         files::must_exist(&old.root)?;
         match self.output {
             Some(_) => old.require_settled(fs.as_ref())?,

@@ -242,10 +242,10 @@ fn migration_in_place_never_takes_a_linked_wal_off_its_volume() {
     assert!(line(&migrated, "LINKED").contains("volume"));
     undo(&migrated);
     assert_eq!(wal.read_link().unwrap(), elsewhere);
-    assert_eq!(
-        line(&ok(&["migrate-v2", text(&dir)]), "Hash"),
-        line(&migrated, "Hash")
-    );
+    // The link also stays if the flag names its target.
+    let repeated = ok(&["migrate-v2", text(&dir), "--wal-dir", text(&elsewhere)]);
+    assert_eq!(line(&repeated, "Hash"), line(&migrated, "Hash"));
+    assert_eq!(wal.read_link().unwrap(), elsewhere);
 }
 
 #[test]

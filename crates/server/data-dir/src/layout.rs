@@ -44,6 +44,15 @@ impl DataDir {
         }
     }
 
+    /// Like [`Self::new`], for a tool that replaces the files. If `member/wal` is a link to `wal_dir`,
+    /// the tool must keep that link, because the member may start without the flag.
+    pub fn for_replacement(root: &Path, wal_dir: Option<&Path>) -> Self {
+        let named = Self::new(root, wal_dir);
+        let usual = Self::new(root, None);
+        let is_link_target = usual.wal.is_symlink() && resolve(&usual.wal) == resolve(&named.wal);
+        if is_link_target { usual } else { named }
+    }
+
     /// Returns the path of the database file.
     pub fn db(&self) -> PathBuf {
         self.snap.join("db")

@@ -22,7 +22,7 @@ impl DataDir {
     /// member runs. They differ if `dir` is a former `member` directory. `wal_dir` is then either
     /// the member's `--wal-dir` or the place to which that was moved.
     pub fn locate(dir: &Path, wal_dir: Option<&Path>) -> (Self, Self) {
-        let named = Self::new(dir, wal_dir);
+        let named = Self::for_replacement(dir, wal_dir);
         let Some((mut root, suffix)) = origin(&named.root).filter(|_| named.is_member_dir()) else {
             return (named.clone(), named);
         };

@@ -27,7 +27,11 @@ impl Undo {
         wal_dir: Option<&Path>,
     ) -> Result<Self, Error> {
         let refuse = |reason| Err(Error::CannotUndo(member.to_owned(), reason));
-        let live = DataDir::new(&disk::parent(member), wal_dir);
+        let root = disk::parent(member);
+        let live = match kept_wal {
+            Some(_) => DataDir::new(&root, wal_dir),
+            None => DataDir::for_replacement(&root, wal_dir),
+        };
         let name = Path::new(member.file_name().unwrap_or_default());
         let mut kept = volumes::layout(&live, &live.root, name);
         if !Kept::is_name_for(&live.member, &kept.member) {

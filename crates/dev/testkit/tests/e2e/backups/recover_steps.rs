@@ -322,6 +322,7 @@ fn linked_directories_and_databases_stay_on_their_volumes() {
     for (links, has_other_file, flag) in [
         (&all[..1], false, "--apply=false"),
         (&all[2..3], false, "--apply=false"),
+        (&all[2..3], false, "--wal-dir=member-wal"),
         (&all[2..], true, "--apply=false"),
         (&all[3..], false, "--apply"),
         (&all[..], true, "--apply"),
