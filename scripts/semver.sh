@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-last_release=aec7383b
+last_release=ebed1d34
 # Without optimization, the tool builds in a third of the time, and it mostly waits for rustdoc.
 cargo install --quiet --locked --debug --root target/tools/semver cargo-semver-checks@0.51.0
 
