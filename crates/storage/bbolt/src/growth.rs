@@ -4,7 +4,7 @@
 //! allocate. [`Room`] has what the file offers for them. A count of its free pages would not do,
 //! because each node needs a *run* of consecutive ones.
 //!
-//! The bounds follow from the rules in [`crate::spill`], and a property test compares them with real
+//! The bounds follow from the rules in [`crate::split`], and a property test compares them with real
 //! commits. They leave out a stored freelist, which alternates between two places.
 
 use std::ops::{Add, RangeInclusive};
@@ -15,8 +15,9 @@ use crate::error::{Error, corrupt};
 use crate::format::{ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN};
 use crate::freelist::Freelist;
 use crate::spill::{self, Allocator};
+use crate::split;
 
-/// The page size for which [`Additions`] knows which records get a leaf to themselves.
+/// The page size for which [`Additions`] knows which records are [dense](crate::split).
 const USUAL_PAGE_BYTES: usize = 4096;
 /// The pages for one small change in any place: a path of four levels, each of which may split.
 const PAGES_PER_SCATTERED_CHANGE: u64 = 8;
@@ -35,7 +36,7 @@ pub struct Additions {
     /// The size of all records. This and the next two include the elements' headers.
     bytes: u64,
     largest: u64,
-    /// The largest record that takes the next one into its leaf.
+    /// The largest record that is not dense. Every leaf with several records has such a one.
     largest_paired: u64,
     scattered: u64,
 }
@@ -46,13 +47,13 @@ impl Additions {
         let bytes = (ELEMENT_LEN + len.end()) as u64;
         let shortest = PAGE_HEADER_LEN + ELEMENT_LEN + len.start();
         let longest = PAGE_HEADER_LEN + ELEMENT_LEN + len.end();
-        let is_alone = spill::stands_alone(shortest, USUAL_PAGE_BYTES)
+        let is_dense = split::is_dense(ELEMENT_LEN + len.start(), USUAL_PAGE_BYTES)
             && longest <= shortest.next_multiple_of(USUAL_PAGE_BYTES);
         Self {
             records: 1,
             bytes,
             largest: bytes,
-            largest_paired: if is_alone { 0 } else { bytes },
+            largest_paired: if is_dense { 0 } else { bytes },
             scattered: 0,
         }
     }

@@ -41,6 +41,7 @@ mod raw;
 mod read;
 mod space;
 mod spill;
+mod split;
 mod stats;
 mod surgery;
 mod walk;

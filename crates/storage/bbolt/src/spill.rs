@@ -1,4 +1,4 @@
-//! Rebalancing and spilling: merges underfull nodes, splits oversized ones and allocates pages for
+//! Rebalancing and spilling: merges underfull nodes, [splits](crate::split) oversized ones and allocates pages for
 //! each part. This module writes nothing. The bounds in [`crate::growth`] depend on its rules.
 
 use crate::changes::{BucketId, Changes, ROOT_BUCKET, Root};
@@ -9,8 +9,9 @@ use crate::format::{
     PAGE_HEADER_LEN, PageId,
 };
 use crate::freelist::{Freelist, Span};
-use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId};
+use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId};
 use crate::page::Location;
+use crate::split::{Part, Splitter, is_dense};
 
 /// The part of a node that becomes one page.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +52,13 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
         let Root::Node(mut root) = changes.buckets[id].root else {
             continue;
         };
-        Merger { changes, page_size }.rebalance(root, 0)?;
+        let fill = changes.buckets[id].fill_percent.clamp(0.1, 1.0);
+        let mut merger = Merger {
+            changes,
+            page_size,
+            underfull_bytes: (page_size as f64 * fill) as usize / 2,
+        };
+        merger.rebalance(root, 0)?;
         // Collapse a root that has a single child.
         while let Entries::Branch(entries) = &changes.nodes.get(root).entries {
             match entries.as_slice() {
@@ -76,6 +83,8 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
 struct Merger<'t> {
     changes: &'t mut Changes,
     page_size: usize,
+    /// The size up to which a node is underfull. As in Go's bbolt, that is half of its fill target.
+    underfull_bytes: usize,
 }
 
 impl Merger<'_> {
@@ -113,15 +122,12 @@ impl Merger<'_> {
             return false;
         };
         let node = self.changes.nodes.get(node);
-        let limit = self.page_size / 4;
+        let limit = self.underfull_bytes;
         match (node.len(), node.is_leaf()) {
             (2.., _) => node.shrunk && size_of(&node.entries, limit) <= limit,
-            // An element that stands alone would only be split off again.
             (_, true) => {
-                let bytes = size_of(&node.entries, usize::MAX);
-                node.shrunk
-                    && bytes < LARGE_LEAF_PAGES * self.page_size
-                    && !stands_alone(bytes, self.page_size)
+                let element = size_of(&node.entries, usize::MAX) - PAGE_HEADER_LEN;
+                node.shrunk && !is_dense(element, self.page_size)
             }
             // Go's bbolt panics on a branch with one child, so it is merged even if the file had it.
             (_, false) => true,
@@ -201,7 +207,7 @@ fn size_of(entries: &Entries, limit: usize) -> usize {
     match entries {
         Entries::Leaf(entries) => {
             for entry in entries {
-                size += ELEMENT_LEN + entry.key_len as usize + entry.value_len as usize;
+                size += leaf_element_len(entry);
                 if size > limit {
                     break;
                 }
@@ -350,11 +356,11 @@ impl Spiller<'_, '_> {
             }
             *self.changes.nodes.branch_mut(node)? = planned;
         }
-        let entries = &self.changes.nodes.get(node).entries;
+        let whole = self.changes.nodes.get(node);
         let mut parts = Vec::new();
         let mut start = 0;
-        for (end, size) in split(entries, self.page_size, fill) {
-            let (location, key_len) = first_key(entries, start);
+        for (end, size) in split(whole, self.page_size, fill) {
+            let (location, key_len) = first_key(&whole.entries, start);
             let span = self
                 .allocator
                 .allocate(size.div_ceil(self.page_size) as u64);
@@ -391,154 +397,39 @@ fn first_key(entries: &Entries, start: usize) -> (Location, u32) {
     }
 }
 
-/// Splits a node and returns the end index and the size in bytes of each part.
-fn split(entries: &Entries, page_size: usize, fill: f64) -> Vec<(usize, usize)> {
-    match entries {
-        Entries::Leaf(entries) => {
-            let size = |i: usize| {
-                ELEMENT_LEN + entries[i].key_len as usize + entries[i].value_len as usize
-            };
-            split_by(entries.len(), size, page_size, fill, 1)
+fn split(node: &Node, page_size: usize, fill: f64) -> Vec<Part> {
+    match &node.entries {
+        Entries::Leaf(entries) if node.shrunk => split_shrunk_leaf(entries, page_size, fill),
+        Entries::Leaf(entries) => leaf_splitter(entries, page_size).grown_leaf(fill),
+        Entries::Branch(entries) => {
+            let sizes = entries.iter().map(|it| ELEMENT_LEN + it.key_len as usize);
+            Splitter::new(sizes, page_size).branch(fill)
         }
-        Entries::Branch(entries) => split_by(
-            entries.len(),
-            |i| ELEMENT_LEN + entries[i].key_len as usize,
-            page_size,
-            fill,
-            2,
-        ),
     }
 }
 
-/// Minimum number of pages of a leaf that is too costly to rewrite just for a merge.
-const LARGE_LEAF_PAGES: usize = 4;
-/// The unused end of a leaf is negligible below the leaf's size divided by this number.
-const NEGLIGIBLE_WASTE_DIVISOR: usize = 128;
-
-/// Returns whether an element gets a leaf of `bytes` to itself, so that deleting it rewrites no
-/// neighbor.
-///
-/// Go's bbolt stores large elements in pairs. One stands alone only if a pair would save no page, or
-/// a negligible part of its size. Otherwise the file would reach its quota sooner than etcd's.
-pub(crate) fn stands_alone(bytes: usize, page_size: usize) -> bool {
-    let waste = bytes.next_multiple_of(page_size) - bytes;
-    bytes > page_size && waste < (page_size / 2).max(bytes / NEGLIGIBLE_WASTE_DIVISOR)
-}
-
-/// Splits `count` elements into parts that fill the fraction `fill` of a page, until the remainder
-/// fits into one page. Each part has at least `min_elements` elements if there are that many. The
-/// minimum is 1 or 2; 2 makes each level of a tree narrower than the one below.
-fn split_by(
-    count: usize,
-    size: impl Fn(usize) -> usize,
-    page_size: usize,
-    fill: f64,
-    min_elements: usize,
-) -> Vec<(usize, usize)> {
-    let limit = (page_size as f64 * fill.clamp(0.1, 1.0)) as usize;
-    let mut rest: usize = PAGE_HEADER_LEN + (0..count).map(&size).sum::<usize>();
-    let mut parts = Vec::new();
-    let mut start = 0;
-    while start + min_elements < count && (rest > page_size || count - start > MAX_ELEMENTS) {
-        let mut end = start + 1;
-        let mut used = PAGE_HEADER_LEN + size(start);
-        let pages = used.div_ceil(page_size);
-        if pages <= LARGE_LEAF_PAGES && rest <= pages * page_size && count <= MAX_ELEMENTS {
-            // A split would undo the merge of an underfull leaf, and need another page.
-            break;
-        }
-        while end < count && end - start < MAX_ELEMENTS {
-            let full = if end - start == 1 {
-                min_elements == 1 && stands_alone(used, page_size)
-            } else {
-                used + size(end) > limit
-            };
-            if full {
-                break;
-            }
-            used += size(end);
-            end += 1;
-        }
-        if end < count && count - end < min_elements {
-            if end - start > min_elements {
-                end -= 1;
-                used -= size(end);
-            } else {
-                break;
-            }
-        }
-        if end == count {
-            break;
-        }
-        parts.push((end, used));
-        rest -= used - PAGE_HEADER_LEN;
-        start = end;
+/// Splits the elements that the transaction has appended separately, so that the bounds of
+/// [`crate::growth`] hold for them, whatever it has deleted before them.
+fn split_shrunk_leaf(entries: &[LeafEntry], page_size: usize, fill: f64) -> Vec<Part> {
+    let whole = leaf_splitter(entries, page_size);
+    let is_new = |entry: &&LeafEntry| entry.location.chunk != 0;
+    let kept = entries.len() - entries.iter().rev().take_while(is_new).count();
+    if kept == 0 || whole.fits_a_page() {
+        return whole.grown_leaf(fill);
     }
-    parts.push((count, rest));
+    let (old, appended) = entries.split_at(kept);
+    let mut parts = leaf_splitter(old, page_size).shrunk_leaf();
+    if !appended.is_empty() {
+        let more = leaf_splitter(appended, page_size).grown_leaf(fill);
+        parts.extend(more.into_iter().map(|(end, bytes)| (kept + end, bytes)));
+    }
     parts
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn leaf_splitter(entries: &[LeafEntry], page_size: usize) -> Splitter {
+    Splitter::new(entries.iter().map(leaf_element_len), page_size)
+}
 
-    fn lens(sizes: &[usize], fill: f64, min_elements: usize) -> Vec<usize> {
-        let parts = split_by(sizes.len(), |i| sizes[i], 4096, fill, min_elements);
-        let mut start = 0;
-        let mut out = Vec::new();
-        for (end, size) in parts {
-            assert_eq!(
-                size,
-                PAGE_HEADER_LEN + sizes[start..end].iter().sum::<usize>()
-            );
-            out.push(end - start);
-            start = end;
-        }
-        assert_eq!(start, sizes.len());
-        out
-    }
-
-    #[test]
-    fn node_that_fits_a_page_is_not_split() {
-        assert_eq!(lens(&[], 0.5, 1), [0]);
-        assert_eq!(lens(&[1020; 4], 0.1, 1), [4]);
-    }
-
-    #[test]
-    fn split_respects_fill_percent_until_remainder_fits() {
-        assert_eq!(lens(&[102; 41], 0.5, 1), [19, 22]);
-        assert_eq!(lens(&[102; 100], 0.9, 1), [35, 35, 30]);
-        assert_eq!(lens(&[102; 100], 1.0, 2), [40, 40, 20]);
-    }
-
-    #[test]
-    fn elements_that_fill_their_pages_are_stored_singly_and_others_in_pairs() {
-        for size in [7_000, 15_000, 20_000, 1_000_000] {
-            assert_eq!(lens(&[size; 3], 0.5, 1), [1, 1, 1]);
-        }
-        assert_eq!(lens(&[13_500; 4], 0.5, 1), [2, 2]);
-        assert_eq!(lens(&[15_000, 300, 300], 0.5, 1), [3]);
-        assert_eq!(lens(&[15_000, 300, 15_000], 0.5, 1), [1, 2]);
-        assert_eq!(lens(&[5_000; 5], 0.5, 1), [2, 2, 1]);
-        assert_eq!(lens(&[100_000], 0.5, 1), [1]);
-    }
-
-    #[test]
-    fn large_elements_need_no_more_pages_than_in_the_pairs_of_etcd() {
-        for size in (4_100..1_500_000).step_by(97) {
-            let parts = split_by(2, |_| size, 4096, 0.9, 1);
-            let pages: usize = parts.iter().map(|(_, bytes)| bytes.div_ceil(4096)).sum();
-            let paired = (2 * (PAGE_HEADER_LEN + size)).div_ceil(4096);
-            assert!(pages <= paired + paired / 128, "{size}");
-        }
-    }
-
-    #[test]
-    fn no_branch_is_left_with_one_child() {
-        assert_eq!(lens(&[2_000; 5], 0.5, 2), [2, 3]);
-        assert_eq!(lens(&[1_000; 7], 1.0, 2), [4, 3]);
-        assert_eq!(lens(&[1_360; 4], 1.0, 2), [2, 2]);
-        assert_eq!(lens(&[30_000; 3], 0.5, 2), [3]);
-        assert_eq!(lens(&[30_000; 2], 0.5, 2), [2]);
-    }
+fn leaf_element_len(entry: &LeafEntry) -> usize {
+    ELEMENT_LEN + entry.key_len as usize + entry.value_len as usize
 }
