@@ -1,14 +1,16 @@
 //! Splitting: divides the elements of a node among pages.
 //!
 //! The file must not reach a quota sooner than etcd's, so the parts are those of Go's bbolt, or take
-//! fewer pages. The one exception is a *dense* element, which leaves at most a tenth of its pages unused.
-//! If a part has only dense elements, each gets a leaf to itself, and a deletion rewrites no neighbor.
-//! No layout can store them in less than nine tenths of those pages.
+//! fewer pages. The one exception is a *dense* element, which takes at least four pages and leaves at
+//! most a tenth of them unused. If a part has only dense elements, each gets a leaf to itself, and a
+//! deletion rewrites no neighbor. No layout can store them in less than nine tenths of those pages.
 
 use crate::format::{MAX_ELEMENTS, PAGE_HEADER_LEN};
 
 /// Go's bbolt does not split a node of this many elements, however large they are.
 const MAX_UNSPLIT_ELEMENTS: usize = 4;
+/// The fewest pages of a dense element. Its leaf is not merged, which can cost the next leaf a page.
+const MIN_DENSE_PAGES: usize = 4;
 /// A dense element leaves at most its pages' size divided by this number unused.
 const DENSE_WASTE_DIVISOR: usize = 10;
 
@@ -19,7 +21,7 @@ pub(crate) type Part = (usize, usize);
 pub(crate) fn is_dense(bytes: usize, page_size: usize) -> bool {
     let used = PAGE_HEADER_LEN + bytes;
     let allocated = used.next_multiple_of(page_size);
-    allocated - used <= allocated / DENSE_WASTE_DIVISOR
+    allocated >= MIN_DENSE_PAGES * page_size && allocated - used <= allocated / DENSE_WASTE_DIVISOR
 }
 
 /// The elements of one node.
@@ -228,10 +230,11 @@ mod tests {
 
     #[test]
     fn only_dense_elements_among_dense_ones_are_stored_singly() {
-        for size in [4_000, 15_000, 20_000, 1_000_000] {
+        for size in [15_000, 20_000, 1_000_000] {
             assert_eq!(grown(&[size; 3], 0.5), [1, 1, 1]);
             assert_eq!(shrunk(&[size; 3]), [1, 1, 1]);
         }
+        assert_eq!(grown(&[12_200; 4], 0.5), [2, 2]);
         assert_eq!(grown(&[13_500; 4], 0.5), [2, 2]);
         assert_eq!(grown(&[5_000; 5], 0.5), [2, 2, 1]);
         assert_eq!(grown(&[15_000, 300, 300, 15_000], 0.5), [2, 2]);

@@ -3,6 +3,7 @@
 mod cluster;
 mod divergence;
 mod downgrade;
+mod leaf_fill;
 mod long_log;
 mod lost_quorum;
 mod migration;
