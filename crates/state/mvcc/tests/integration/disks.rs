@@ -9,16 +9,19 @@ use crate::common::Member;
 
 /// The number of readable records after the unreadable one.
 const LATER_RECORDS: usize = 50;
+/// The size of a value that fills its pages. Only between such values does a large one get a leaf to itself.
+const DENSE_BYTES: usize = 15_000;
 
 /// Cuts the end off the file. Only one large value is there, because all else fits into free pages.
 fn with_unreadable_value(dir: &std::path::Path) -> Member {
     let mut member = Member::open(dir);
     member.put("first", &"x".repeat(600_000));
     member.backend.flush().unwrap();
-    let revision = member.put("first", &"x".repeat(7_000));
+    let revision = member.put("first", &"x".repeat(DENSE_BYTES));
     member.compact(revision).unwrap();
     member.put("unreadable", &"x".repeat(3_000_000));
-    for number in 0..LATER_RECORDS {
+    member.put("next", &"x".repeat(DENSE_BYTES));
+    for number in 1..LATER_RECORDS {
         member.put(&number.to_string(), &"x".repeat(1000));
     }
     member.backend.flush().unwrap();

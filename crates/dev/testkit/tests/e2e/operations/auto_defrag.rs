@@ -274,16 +274,17 @@ async fn pages_that_an_earlier_compaction_thinned_out_are_rewritten() {
     let mut clients = Clients::new(&server.url());
     let mut revision = 0;
     for number in 0..600 {
-        // A page with a single live record would be merged with its neighbor.
-        for key in [format!("/a/{number}"), format!("/b/{number}")] {
+        // A page with fewer live bytes would be merged with its neighbor.
+        for prefix in ["a", "b", "c"] {
+            let key = format!("/{prefix}/{number}");
             clients.put(&key, &"x".repeat(600)).await.unwrap();
         }
-        revision = clients.put("/busy", &"x".repeat(2200)).await.unwrap();
+        revision = clients.put("/busy", &"x".repeat(1550)).await.unwrap();
     }
     clients.flush_to_disk().await.unwrap();
     clients.compact(revision, true).await.unwrap();
     // These fit only once the pages are full again.
-    for round in 0..24 {
+    for round in 0..21 {
         if !fill(&server, &format!("/new/{round}-"), 1).await {
             wait_until_disarmed(&server);
         }
