@@ -143,10 +143,11 @@ impl Deleter<'_> {
             }
             let mut placements = placements.into_iter();
             for change in chunk {
+                let bytes = REVISION_LEN + change.stamp.size() as usize;
                 if change.is_kept {
-                    self.batch.kept(REVISION_LEN + change.stamp.size() as usize);
+                    self.batch.kept(bytes);
                 } else if let Some(placement) = placements.next() {
-                    self.delete(change.position().as_ref(), placement);
+                    self.delete(change.position().as_ref(), bytes, placement);
                 }
                 if self.batch.is_full() && !self.end_step()? {
                     return Ok(false);
@@ -208,7 +209,7 @@ impl Deleter<'_> {
             bytes += key.len() + value.len();
             match scan.add(key, value) {
                 Ok(true) => self.batch.kept(key.len() + value.len()),
-                Ok(false) => self.delete(key, Placement::Shared),
+                Ok(false) => self.delete(key, key.len() + value.len(), Placement::Shared),
                 Err(error) => {
                     result = Err(error);
                     return ControlFlow::Break(());
@@ -237,8 +238,11 @@ impl Deleter<'_> {
         }
     }
 
-    fn delete(&mut self, key: &[u8], placement: Placement) {
-        self.batch.deleted(placement == Placement::Shared);
+    fn delete(&mut self, key: &[u8], bytes: usize, placement: Placement) {
+        match placement {
+            Placement::Alone => self.batch.deleted_alone(bytes),
+            Placement::Shared | Placement::Missing => self.batch.deleted(),
+        }
         self.keys.push(Bytes::copy_from_slice(key));
     }
 
@@ -266,6 +270,9 @@ impl Deleter<'_> {
         let latency = self.backend.file_stats().last_commit.meta_sync;
         self.batch
             .resize(latency, self.store.compaction.is_behind());
+        let usage = self.store.usage(&self.backend);
+        self.batch.allow_holes(usage.map(|it| it.hole_allowance()));
+        self.backend.set_neighbors(self.batch.neighbors());
         self.began = now();
     }
 

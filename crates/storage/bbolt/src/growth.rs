@@ -14,7 +14,7 @@ use crate::changes::{Changes, ROOT_BUCKET};
 use crate::error::{Error, corrupt};
 use crate::format::{ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN};
 use crate::freelist::Freelist;
-use crate::spill::{self, Allocator};
+use crate::spill::{self, Allocator, Neighbors};
 use crate::split;
 
 /// The page size for which [`Additions`] knows which records are [dense](crate::split).
@@ -237,11 +237,13 @@ pub(crate) fn demand_of_deletions<K: AsRef<[u8]>>(
     bucket: &[u8],
     keys: &[K],
     fill_percent: f64,
+    neighbors: Neighbors,
 ) -> Result<Demand, Error> {
     let page_size = changes.space().page_size();
     let id = changes.bucket(ROOT_BUCKET, bucket)?;
     let id = id.ok_or(Error::BucketNotFound)?;
     changes.buckets[id].fill_percent = fill_percent;
+    changes.buckets[id].neighbors = neighbors;
     for key in keys {
         changes.remove_element(id, key.as_ref())?;
     }

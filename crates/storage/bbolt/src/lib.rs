@@ -62,6 +62,7 @@ pub use lookups::Placement;
 pub use options::Options;
 pub use raw::{MetaFields, RawItem, RawPage, page_size};
 pub use read::ReadTx;
+pub use spill::Neighbors;
 pub use stats::BucketStats;
 pub use surgery::{abandon_freelist, revert_last_transaction};
 pub use write::{BucketMut, WriteTx};

@@ -118,16 +118,17 @@ impl ReadTx {
     }
 
     /// Returns exactly what a commit would allocate that deletes `keys` from a top-level bucket of this
-    /// state, with this fill factor.
+    /// state, with these settings.
     pub fn demand_of_deletions<K: AsRef<[u8]>>(
         &self,
         bucket: &[u8],
         keys: &[K],
         fill_percent: f64,
+        neighbors: crate::Neighbors,
     ) -> Result<Demand, Error> {
         let Pin { shared, map, meta } = &*self.pin;
         let changes = Changes::new(Arc::clone(map), meta, shared.options.fill_percent);
-        growth::demand_of_deletions(changes, bucket, keys, fill_percent)
+        growth::demand_of_deletions(changes, bucket, keys, fill_percent, neighbors)
     }
 
     /// Returns the placement of each of the ascending `keys` in a top-level bucket, and reads the

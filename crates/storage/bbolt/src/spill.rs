@@ -11,7 +11,18 @@ use crate::format::{
 use crate::freelist::{Freelist, Span};
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId};
 use crate::page::Location;
-use crate::split::{Part, Splitter, is_dense};
+use crate::split::{MIN_DENSE_PAGES, Part, Splitter, is_dense};
+
+/// What a commit does with the dense elements that stand alone beside a leaf that it empties.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Neighbors {
+    /// They stay in their pages. That is fast, but leaves a short free run between them.
+    #[default]
+    Stay,
+    /// They move to other free pages, so that the freed runs join. Go's bbolt has the same effect,
+    /// because it stores such elements in pairs, and merges the half of a pair that remains.
+    Move,
+}
 
 /// The part of a node that becomes one page.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +65,7 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
         };
         let fill = changes.buckets[id].fill_percent.clamp(0.1, 1.0);
         let mut merger = Merger {
+            neighbors: changes.buckets[id].neighbors,
             changes,
             page_size,
             underfull_bytes: (page_size as f64 * fill) as usize / 2,
@@ -85,6 +97,7 @@ struct Merger<'t> {
     page_size: usize,
     /// The size up to which a node is underfull. As in Go's bbolt, that is half of its fill target.
     underfull_bytes: usize,
+    neighbors: Neighbors,
 }
 
 impl Merger<'_> {
@@ -100,12 +113,21 @@ impl Merger<'_> {
         let entries = std::mem::take(self.changes.nodes.branch_mut(node)?);
         let before = entries.len();
         let mut kept: Vec<BranchEntry> = Vec::with_capacity(before);
-        for entry in entries {
+        let mut follows_a_gap = false;
+        for mut entry in entries {
             if let Child::Node(child) = entry.child {
                 self.rebalance(child, depth + 1)?;
                 if self.changes.nodes.get(child).len() == 0 {
+                    if let Some(previous) = kept.last_mut() {
+                        self.move_neighbor(&mut previous.child)?;
+                    }
+                    follows_a_gap = true;
                     continue;
                 }
+            }
+            if follows_a_gap {
+                self.move_neighbor(&mut entry.child)?;
+                follows_a_gap = false;
             }
             self.append(&mut kept, entry, depth)?;
         }
@@ -113,6 +135,19 @@ impl Merger<'_> {
         let node = self.changes.nodes.get_mut(node);
         node.entries = Entries::Branch(kept);
         node.shrunk |= shrunk;
+        Ok(())
+    }
+
+    /// Has the commit rewrite a neighbor of an emptied node, if [`Neighbors::Move`] applies to it.
+    fn move_neighbor(&mut self, child: &mut Child) -> Result<(), Error> {
+        let (Neighbors::Move, Child::Page(id)) = (self.neighbors, *child) else {
+            return Ok(());
+        };
+        let page = self.changes.space().requested_page(id)?;
+        let is_long = page.len() >= MIN_DENSE_PAGES * self.page_size;
+        if page.is_leaf() && page.count() == 1 && is_long {
+            *child = Child::Node(self.changes.materialize_page(id)?);
+        }
         Ok(())
     }
 

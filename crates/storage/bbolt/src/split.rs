@@ -3,14 +3,15 @@
 //! The file must not reach a quota sooner than etcd's, so the parts are those of Go's bbolt, or take
 //! fewer pages. The one exception is a *dense* element, which takes at least four pages and leaves at
 //! most a tenth of them unused. If a part has only dense elements, each gets a leaf to itself, and a
-//! deletion rewrites no neighbor. No layout can store them in less than nine tenths of those pages.
+//! deletion [need not rewrite](crate::Neighbors) a neighbor. No layout can store them in less than nine
+//! tenths of those pages.
 
 use crate::format::{MAX_ELEMENTS, PAGE_HEADER_LEN};
 
 /// Go's bbolt does not split a node of this many elements, however large they are.
 const MAX_UNSPLIT_ELEMENTS: usize = 4;
 /// The fewest pages of a dense element. Its leaf is not merged, which can cost the next leaf a page.
-const MIN_DENSE_PAGES: usize = 4;
+pub(crate) const MIN_DENSE_PAGES: usize = 4;
 /// A dense element leaves at most its pages' size divided by this number unused.
 const DENSE_WASTE_DIVISOR: usize = 10;
 

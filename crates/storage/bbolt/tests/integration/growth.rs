@@ -1,6 +1,6 @@
 //! The bounds on the file's growth, against real commits of seeded mixtures of record sizes.
 
-use bbolt::{Additions, BucketMut, Db, Demand, Options, Room};
+use bbolt::{Additions, BucketMut, Db, Demand, Neighbors, Options, Room};
 use primitives::Rng;
 
 use crate::support::open;
@@ -61,13 +61,14 @@ fn append(db: &Db, records: &[(Key, usize)]) {
     assert!(pages <= demand.pages, "{pages} exceed {demand:?}");
 }
 
-fn delete(db: &Db, keys: &[Key]) {
+fn delete(db: &Db, keys: &[Key], neighbors: Neighbors) {
     let planned = db
         .read()
         .unwrap()
-        .demand_of_deletions(BUCKET, keys, FILL_PERCENT);
+        .demand_of_deletions(BUCKET, keys, FILL_PERCENT, neighbors);
     let demand = planned.unwrap();
     let pages = commit(db, demand, |bucket| {
+        bucket.set_neighbors(neighbors);
         for key in keys {
             assert!(bucket.delete(key).unwrap());
         }
@@ -107,7 +108,8 @@ fn run(seed: u64) {
 
         let percent = rng.pick(&[0, 10, 50, 90]);
         let overwritten: Vec<Key> = stored.extract_if(.., |_| rng.chance(percent)).collect();
-        delete(&db, &overwritten);
+        let neighbors = rng.pick(&[Neighbors::Stay, Neighbors::Move]);
+        delete(&db, &overwritten, neighbors);
     }
 }
 

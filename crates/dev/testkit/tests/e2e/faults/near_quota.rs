@@ -96,6 +96,31 @@ async fn compactions_of_any_mixture_stay_within_the_quota() {
 }
 
 #[tokio::test]
+async fn larger_values_reuse_the_space_of_scattered_large_ones() {
+    let (_server, mut clients) = start(&["--quota-backend-bytes=25000000"]);
+    let mut rng = Rng::new(0);
+    for round in 0..25 {
+        let record = |at| {
+            let prefix = if rng.chance(50) { "kept" } else { "deleted" };
+            (format!("{prefix}/{round}/{at}"), 15_000)
+        };
+        put_all(&mut clients, &(0..50).map(record).collect::<Vec<_>>()).await;
+    }
+    let deletion = pb::DeleteRangeRequest {
+        range_end: "deleted0".into(),
+        ..client::delete("deleted/")
+    };
+    clients.kv.delete_range(deletion).await.unwrap();
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    for number in 0..45 {
+        put_all(&mut clients, &[(number.to_string(), 200_000)]).await;
+    }
+    assert!(file_size(&mut clients).await < 25_000_000);
+    assert_eq!(alarms(&mut clients).await, []);
+}
+
+#[tokio::test]
 async fn burst_into_free_pages_waits_for_no_commit() {
     let (mut server, mut clients) = start(&["--backend-batch-interval=1h"]);
     let revision = fill(&mut clients, 12).await;
