@@ -29,8 +29,6 @@ pub struct Outcome {
     /// Latencies of consistent reads, if the run had any.
     pub read_p50: Option<f64>,
     pub read_p99: Option<f64>,
-    /// The median latency of the last events. Only the light generator measures it.
-    pub final_lag: Option<f64>,
     /// The duration of the list of all pods, if the run had one.
     pub list_seconds: Option<f64>,
     /// What the servers used.

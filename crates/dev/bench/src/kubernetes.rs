@@ -8,19 +8,17 @@ use crate::args::Args;
 use crate::kubeload::Outcome;
 use crate::mutual_tls::MutualTls;
 use crate::pair::{Binaries, Side};
-use crate::profile::{self, Objects};
 use crate::report::{Column, Table, mib};
-use crate::{Error, kubeload};
+use crate::{Error, kubeload, profile};
 
 /// The columns of [`values`].
-pub const COLUMNS: [Column; 13] = [
+pub const COLUMNS: [Column; 12] = [
     Column::new("writes/s", 0),
     Column::new("CPU µs/write", 0),
     Column::new("p50 ms", 2),
     Column::new("p99 ms", 2),
     Column::new("p99.9 ms", 2),
     Column::new("event p99 ms", 2),
-    Column::new("final lag ms", 2),
     Column::new("read p50 ms", 2),
     Column::new("read p99 ms", 2),
     Column::new("list s", 1),
@@ -159,13 +157,7 @@ fn measure(
         }
     };
     let outcome = match setup.variant {
-        Variant::LightGenerator => profile::run(
-            &cluster.servers,
-            None,
-            &mut Objects::new(),
-            nodes,
-            args.tail_time(),
-        )?,
+        Variant::LightGenerator => profile::run(&cluster.servers, nodes, args.tail_time())?,
         _ => kubeload::run(&cluster.servers, args.tail_time(), &load)?,
     };
     Ok(values(&outcome))
@@ -183,7 +175,6 @@ pub fn values(outcome: &Outcome) -> Vec<Option<f64>> {
         Some(outcome.p99),
         Some(outcome.p999),
         Some(outcome.event_p99),
-        outcome.final_lag,
         outcome.read_p50,
         outcome.read_p99,
         outcome.list_seconds,

@@ -60,7 +60,7 @@ pub fn svg(results: &Results) -> String {
  viewBox="0 0 720 430" font-family="sans-serif" font-size="12">
 <rect width="720" height="430" fill="white"/>
 <text x="16" y="28" font-size="16" font-weight="bold">{TITLE}</text>
-<text x="16" y="49">The slower of writes and consistent reads; less is better. The red line is the limit.</text>
+<text x="16" y="49">The slowest of writes, consistent reads and watch events; less is better. The red line is the limit.</text>
 {}
 </svg>
 "#,
@@ -73,7 +73,8 @@ fn points(results: &Results, subject: &str) -> Vec<(f64, f64)> {
     let point = |nodes| {
         let row = capacity::row(THREE_MEMBERS, nodes);
         let value = |column| Some(results.value(&row, subject, column)?.median);
-        let millis = value("p99 ms")?.max(value("read p99 ms")?);
+        let requests = value("p99 ms")?.max(value("read p99 ms")?);
+        let millis = requests.max(value("event p99 ms")?);
         Some((x_of(f64::from(nodes)), y_of(millis)))
     };
     SIZES.into_iter().filter_map(point).collect()

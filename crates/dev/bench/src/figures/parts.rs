@@ -2,7 +2,7 @@
 //!
 //! The prose of `performance.md` states these sizes and durations, so change both together.
 
-use self::Cell::{Ours, OursIfAny, Pair, Ranges, Ratio, SustainedRatio, WorstToBest};
+use self::Cell::{BaseHighest, Ours, OursIfAny, OursLowest, Pair, Ranges, Ratio, SustainedRatio};
 use crate::{capacity, workload};
 
 /// What a table cell shows.
@@ -21,8 +21,10 @@ pub enum Cell {
     /// The same, but only if both servers sustained the load of the kubernetes section. A server
     /// that falls behind batches more and serves less, so its cost is that of another load.
     SustainedRatio,
-    /// Stele's smallest capacity divided by etcd's largest, unless the runs of either disagree.
-    WorstToBest,
+    /// Stele's smallest value.
+    OursLowest,
+    /// etcd's largest value.
+    BaseHighest,
 }
 
 /// One invocation of `bench`, and the table that shows its results.
@@ -90,16 +92,9 @@ pub const CAPACITY: Part = Part {
     heading: "Members",
     rows: &[("3, with mutual TLS", capacity::THREE_MEMBERS)],
     columns: &[
-        (
-            "Largest cluster (nodes), Stele / etcd",
-            capacity::NODES,
-            Ranges(0),
-        ),
-        (
-            "Stele's worst run / etcd's best",
-            capacity::NODES,
-            WorstToBest,
-        ),
+        ("Nodes, every run of Stele", capacity::NODES, OursLowest),
+        ("Nodes, etcd's best run", capacity::NODES, BaseHighest),
+        ("All runs, Stele / etcd", capacity::NODES, Ranges(0)),
     ],
 };
 

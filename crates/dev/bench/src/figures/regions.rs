@@ -2,8 +2,8 @@
 
 use super::parts::{Cell, Part, WRITE_RATE};
 use super::results::{Results, Spread};
+use crate::kubernetes;
 use crate::report::{BASE, OURS};
-use crate::{capacity, kubernetes};
 
 /// Stands for a value that was not measured.
 pub const MISSING: &str = "–";
@@ -47,27 +47,13 @@ fn cell(results: &Results, workload: &str, column: &str, kind: Cell) -> String {
             Some(servers) => format!("{} fell behind", servers.join(" and ")),
             None => MISSING.to_owned(),
         },
-        Cell::WorstToBest => match [OURS, BASE].map(|it| results.value(workload, it, column)) {
-            [Some(ours), Some(base)] => worst_to_best(ours, base),
-            _ => MISSING.to_owned(),
-        },
+        Cell::OursLowest => whole(results.value(workload, OURS, column).map(|it| it.low)),
+        Cell::BaseHighest => whole(results.value(workload, BASE, column).map(|it| it.high)),
     }
 }
 
-/// The runs of a server agree if they found the same capacity, or two neighbouring sizes.
-fn worst_to_best(ours: Spread, base: Spread) -> String {
-    let agree = |it: Spread| {
-        let sizes = capacity::SIZES.into_iter().map(f64::from);
-        it.low > 0.0
-            && sizes
-                .filter(|size| (it.low..it.high).contains(size))
-                .count()
-                <= 1
-    };
-    if agree(ours) && agree(base) {
-        return format!("{:.1}", ours.low / base.high);
-    }
-    "the runs disagree".to_owned()
+fn whole(value: Option<f64>) -> String {
+    value.map_or_else(|| MISSING.to_owned(), |it| number(it, 0))
 }
 
 /// Names the servers whose median rate, as a table shows it, stayed below the offered one. Returns
@@ -171,16 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn capacities_have_a_ratio_only_if_the_runs_agree() {
-        let shown = |ours: &[f64], base: &[f64]| {
-            let mut results = Results::default();
-            results.add("3", "nodes", [ours, base]);
-            cell(&results, "3", "nodes", Cell::WorstToBest)
-        };
-        assert_eq!(shown(&[7500.0, 5000.0], &[1000.0, 2000.0]), "2.5");
-        assert_eq!(shown(&[10_000.0, 5000.0], &[1000.0]), "the runs disagree");
-        assert_eq!(shown(&[5000.0], &[0.0, 500.0]), "the runs disagree");
-        assert_eq!(shown(&[5000.0], &[]), MISSING);
+    fn capacity_compares_our_worst_run_with_etcds_best() {
+        let mut results = Results::default();
+        let ours = [5000.0, 2000.0, 5000.0];
+        let base = [500.0, 500.0, 1000.0];
+        results.add("3", "nodes", [&ours, &base]);
+        assert_eq!(cell(&results, "3", "nodes", Cell::OursLowest), "2,000");
+        assert_eq!(cell(&results, "3", "nodes", Cell::BaseHighest), "1,000");
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub use self::objects::{Objects, live_bytes, write_rate};
 use self::schedule::{Request, Schedule};
 use crate::Error;
 use crate::kubeload::Outcome;
-use crate::mutual_tls::{Endpoint, MutualTls};
+use crate::mutual_tls::Endpoint;
 use crate::usage::Usage;
 use crate::wire::{self, Connection};
 
@@ -36,17 +36,13 @@ const WARM_UP: Duration = Duration::from_secs(2);
 const MAX_WAIT: Duration = Duration::from_millis(10);
 /// The size of one read from a connection.
 const BUFFER_BYTES: usize = 256 << 10;
-/// The final lag of the watches is the median over this last part of a run.
-const FINAL_PERIOD: Duration = Duration::from_secs(5);
 
 /// The latencies of a run, each from the time at which its request was due.
 struct Latencies {
     start: Instant,
-    length: Duration,
     writes: Vec<Duration>,
     reads: Vec<Duration>,
     events: Vec<Duration>,
-    final_events: Vec<Duration>,
 }
 
 impl Latencies {
@@ -59,11 +55,7 @@ impl Latencies {
     }
 
     fn add_event(&mut self, due: Duration) {
-        let latency = self.start.elapsed().saturating_sub(due);
-        self.events.push(latency);
-        if due + FINAL_PERIOD >= self.length {
-            self.final_events.push(latency);
-        }
+        self.events.push(self.start.elapsed().saturating_sub(due));
     }
 }
 
@@ -117,11 +109,9 @@ impl<'a> Generator<'a> {
     ) -> Result<Latencies, Error> {
         let mut latencies = Latencies {
             start,
-            length,
             writes: Vec::new(),
             reads: Vec::new(),
             events: Vec::new(),
-            final_events: Vec::new(),
         };
         let mut schedule = schedule.peekable();
         let mut buffer = vec![0; BUFFER_BYTES];
@@ -194,7 +184,6 @@ impl<'a> Generator<'a> {
                 p99,
                 p999,
                 event_p99: quantile(&mut latencies.events, 0.99).unwrap_or_default(),
-                final_lag: quantile(&mut latencies.final_events, 0.5),
                 read_p50: quantile(&mut latencies.reads, 0.5),
                 read_p99: quantile(&mut latencies.reads, 0.99),
                 list_seconds: Some(list_time.as_secs_f64()),
@@ -204,17 +193,12 @@ impl<'a> Generator<'a> {
     }
 }
 
-/// Grows the cluster in `objects` to `nodes`, and then measures its load for `length`.
-pub fn run(
-    members: &[Server],
-    tls: Option<&MutualTls>,
-    objects: &mut Objects,
-    nodes: u32,
-    length: Duration,
-) -> Result<Outcome, Error> {
-    let endpoints: Vec<_> = members.iter().map(|it| Endpoint::of(it, tls)).collect();
-    grow(&endpoints, objects, nodes)?;
-    let mut generator = Generator::connect(&endpoints, objects)?;
+/// Creates a cluster of `nodes` on members without TLS, and then measures its load for `length`.
+pub fn run(members: &[Server], nodes: u32, length: Duration) -> Result<Outcome, Error> {
+    let endpoints: Vec<_> = members.iter().map(|it| Endpoint::of(it, None)).collect();
+    let mut objects = Objects::new();
+    grow(&endpoints, &mut objects, nodes)?;
+    let mut generator = Generator::connect(&endpoints, &mut objects)?;
     generator.run(Instant::now(), WARM_UP)?;
     let (outcome, usage) = Usage::during(members, || generator.measure(&endpoints[0], length))?;
     Ok(Outcome { usage, ..outcome })
