@@ -19,8 +19,8 @@ pub enum Neighbors {
     /// They stay in their pages. That is fast, but leaves a short free run between them.
     #[default]
     Stay,
-    /// They move to other free pages, so that the freed runs join. Go's bbolt has the same effect,
-    /// because it stores such elements in pairs, and merges the half of a pair that remains.
+    /// The two before it and the one after it move to other free pages, so that the freed runs join. Go's
+    /// bbolt rewrites the same three: it stores them in pairs, and merges half a pair with the previous one.
     Move,
 }
 
@@ -118,7 +118,7 @@ impl Merger<'_> {
             if let Child::Node(child) = entry.child {
                 self.rebalance(child, depth + 1)?;
                 if self.changes.nodes.get(child).len() == 0 {
-                    if let Some(previous) = kept.last_mut() {
+                    for previous in kept.iter_mut().rev().take(2) {
                         self.move_neighbor(&mut previous.child)?;
                     }
                     follows_a_gap = true;

@@ -72,8 +72,8 @@ impl Usage {
 
 #[test]
 fn free_and_pinned_pages_count_against_the_allowance_for_holes() {
-    assert_eq!(file(90, 90).hole_allowance(), 10 * MIB);
-    assert_eq!(file(20, 16).pinning(2).hole_allowance(), 4 * MIB);
+    assert_eq!(file(90, 90).hole_allowance(), MIB);
+    assert_eq!(file(24, 22).pinning(2).hole_allowance(), 4 * MIB);
     assert_eq!(file(40, 20).hole_allowance(), 0);
 }
 

@@ -95,29 +95,42 @@ async fn compactions_of_any_mixture_stay_within_the_quota() {
     }
 }
 
-#[tokio::test]
-async fn larger_values_reuse_the_space_of_scattered_large_ones() {
-    let (_server, mut clients) = start(&["--quota-backend-bytes=25000000"]);
-    let mut rng = Rng::new(0);
-    for round in 0..25 {
-        let record = |at| {
-            let prefix = if rng.chance(50) { "kept" } else { "deleted" };
-            (format!("{prefix}/{round}/{at}"), 15_000)
+/// Fills four fifths of the quota with values of 15 KB, and replaces those that `is_deleted` picks by
+/// larger ones.
+async fn replace_by_larger_values(mut is_deleted: impl FnMut(usize) -> bool) {
+    const QUOTA: i64 = 25_000_000;
+    let (_server, mut clients) = start(&[&format!("--quota-backend-bytes={QUOTA}")]);
+    let record = |number| {
+        let prefix = if is_deleted(number) {
+            "deleted"
+        } else {
+            "kept"
         };
-        put_all(&mut clients, &(0..50).map(record).collect::<Vec<_>>()).await;
+        (format!("{prefix}/{number}"), 15_000)
+    };
+    let records: Vec<_> = (0..1280).map(record).collect();
+    for part in records.chunks(50) {
+        put_all(&mut clients, part).await;
     }
     let deletion = pb::DeleteRangeRequest {
         range_end: "deleted0".into(),
         ..client::delete("deleted/")
     };
-    clients.kv.delete_range(deletion).await.unwrap();
+    let deletion = clients.kv.delete_range(deletion).await.unwrap();
     let revision = clients.revision().await.unwrap();
     clients.compact(revision, true).await.unwrap();
-    for number in 0..45 {
+    for number in 0..deletion.get_ref().deleted * 15_000 / 200_000 {
         put_all(&mut clients, &[(number.to_string(), 200_000)]).await;
     }
-    assert!(file_size(&mut clients).await < 25_000_000);
+    assert!(file_size(&mut clients).await < QUOTA);
     assert_eq!(alarms(&mut clients).await, []);
+}
+
+#[tokio::test]
+async fn larger_values_reuse_the_space_of_scattered_large_ones() {
+    let mut rng = Rng::new(0);
+    replace_by_larger_values(|_| rng.chance(50)).await;
+    replace_by_larger_values(|number| number % 4 == 1).await;
 }
 
 #[tokio::test]
