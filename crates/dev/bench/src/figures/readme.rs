@@ -1,7 +1,8 @@
 //! The README's figures. They come only from parts with repeated runs, and each has its range.
 
 use super::parts::{
-    CPU_PER_WRITE, Cell, GO_CLIENT_ROWS, KUBERNETES, Part, THREE_TLS, THROUGHPUT, WRITE_RATE,
+    CAPACITY, CPU_PER_WRITE, Cell, GO_CLIENT_ROWS, KUBERNETES, Part, THREE_TLS, THROUGHPUT,
+    WRITE_RATE,
 };
 use super::regions::{MISSING, servers_behind, table};
 use super::results::Results;
@@ -35,8 +36,14 @@ const RATES: Part = Part {
 
 /// Returns the name and the text of the region that shows a part, if there is one.
 pub fn region(part: &Part, results: &Results) -> Option<(&'static str, String)> {
-    let mut regions = [("cpu", &CPU), ("throughput", &RATES)].into_iter();
-    let (name, shown) = regions.find(|(_, shown)| shown.name == part.name)?;
+    let regions = [
+        ("capacity", &CAPACITY),
+        ("cpu", &CPU),
+        ("throughput", &RATES),
+    ];
+    let (name, shown) = regions
+        .into_iter()
+        .find(|(_, shown)| shown.name == part.name)?;
     Some((name, measured(shown, results)))
 }
 
@@ -68,11 +75,15 @@ mod tests {
 
     const README: &str = include_str!("../../../../../README.md");
 
+    fn region_text<'a>(page: &'a str, part: &Part) -> &'a str {
+        let marker = format!("do not edit: {} -->", part.name);
+        let rest = page.split_once(&marker).unwrap().1;
+        rest.split_once("<!--").unwrap().0
+    }
+
     /// Reads rates and ratios back from a table of the performance page.
     fn published(part: &Part) -> Results {
-        let marker = format!("do not edit: {} -->", part.name);
-        let region = PAGE.split_once(&marker).unwrap().1;
-        let region = region.split_once("<!--").unwrap().0;
+        let region = region_text(PAGE, part);
         let mut results = Results::default();
         for (label, row) in part.rows {
             let start = format!("| {label} |");
@@ -103,6 +114,8 @@ mod tests {
             assert!(is_current, "the region `{name}` should be:\n{text}");
         }
         check_claim(&published(&KUBERNETES)).unwrap();
+        let capacity = region_text(PAGE, &CAPACITY);
+        assert_eq!(region_text(README, &CAPACITY), capacity);
     }
 
     #[test]
