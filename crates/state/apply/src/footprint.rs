@@ -8,7 +8,6 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 /// The bytes of a record in addition to its key and value: the revision under which it is stored, and
 /// the encoding of its other fields.
-const MIN_RECORD_OVERHEAD: usize = 17 + 8;
 const MAX_RECORD_OVERHEAD: usize = 17 + 53;
 /// The depth of transactions beyond which only their length counts. It bounds the recursion.
 const MAX_NESTING: usize = 16;
@@ -68,12 +67,11 @@ fn put(data: &[u8], store: &mvcc::Store) -> Additions {
             _ => {}
         }
     }
-    let len = key.len() + value_len;
-    let mut longest = len;
+    let mut len = key.len() + value_len;
     if keeps_value && let Ok(Some(stored)) = store.meta_at(key, 0) {
-        longest = len.max(stored.size as usize);
+        len = len.max(stored.size as usize);
     }
-    Additions::record(len + MIN_RECORD_OVERHEAD..=longest + MAX_RECORD_OVERHEAD)
+    Additions::record(len + MAX_RECORD_OVERHEAD)
 }
 
 fn txn(data: &[u8], store: &mvcc::Store, levels: usize) -> Additions {
@@ -97,9 +95,9 @@ fn txn(data: &[u8], store: &mvcc::Store, levels: usize) -> Additions {
 
 /// Returns a bound on whatever puts an encoding of `len` bytes holds.
 fn any_puts(len: usize) -> Additions {
-    let overhead = Additions::record(0..=MAX_RECORD_OVERHEAD);
+    let overhead = Additions::record(MAX_RECORD_OVERHEAD);
     let overheads = std::iter::repeat_n(overhead, len / MIN_PUT_BYTES);
-    Additions::record(0..=len + MAX_RECORD_OVERHEAD) + overheads.sum()
+    Additions::record(len + MAX_RECORD_OVERHEAD) + overheads.sum()
 }
 
 /// Yields the number and the bytes of each field of a message, up to the first invalid one. A varint

@@ -8,8 +8,6 @@
 
 use std::time::Duration;
 
-use backend::Neighbors;
-
 use crate::Config;
 
 /// etcd's default for `--compaction-batch-limit`.
@@ -45,10 +43,6 @@ pub(crate) struct Batch {
     rewritten: usize,
     /// Estimated number of live bytes that share a leaf with the next record.
     neighbor_bytes: usize,
-    /// The [holes](crate::quota::Usage::hole_allowance) that the batch may leave, in bytes, if there is a quota.
-    max_holes: Option<u64>,
-    /// The bytes of the uncommitted deletions whose neighbors stay.
-    holes: u64,
 }
 
 impl Batch {
@@ -63,8 +57,6 @@ impl Batch {
             counted: 0,
             rewritten: 0,
             neighbor_bytes: 0,
-            max_holes: None,
-            holes: 0,
         }
     }
 
@@ -77,20 +69,6 @@ impl Batch {
         self.max_rewritten = scale * REWRITTEN_BYTES;
         if self.sleep.is_none() {
             self.limit = scale * DEFAULT_BATCH_RECORDS;
-        }
-    }
-
-    /// Limits the holes of the batch, which must have no deletions yet.
-    pub fn allow_holes(&mut self, bytes: Option<u64>) {
-        self.max_holes = bytes;
-        self.holes = 0;
-    }
-
-    /// Returns what the batch's commit must do with the neighbors of records that stand alone.
-    pub fn neighbors(&self) -> Neighbors {
-        match self.max_holes {
-            Some(0) => Neighbors::Move,
-            Some(_) | None => Neighbors::Stay,
         }
     }
 
@@ -107,19 +85,9 @@ impl Batch {
         self.rewritten += std::mem::take(&mut self.neighbor_bytes);
     }
 
-    /// Accounts for a deleted record of `bytes` that has a leaf to itself.
-    pub fn deleted_alone(&mut self, bytes: usize) {
-        if self.neighbors() == Neighbors::Stay {
-            self.neighbor_bytes = 0;
-            self.holes += bytes as u64;
-        }
-        self.deleted();
-    }
-
     /// Returns whether the batch must be committed before the next record.
     pub fn is_full(&self) -> bool {
-        let has_too_many_holes = self.max_holes.is_some_and(|max| self.holes > max);
-        self.counted >= self.limit || self.rewritten >= self.max_rewritten || has_too_many_holes
+        self.counted >= self.limit || self.rewritten >= self.max_rewritten
     }
 
     /// Starts the next batch. Returns the sleep before it, if a setting is explicit.
@@ -170,22 +138,6 @@ mod tests {
     fn deletions_between_large_records_are_committed_early() {
         // Each deletion rewrites 45 kB, so a batch has 47 of the 5,000 deletions.
         assert_eq!(pace(&Config::default(), 15_000, 20), (106, 0));
-    }
-
-    #[test]
-    fn lone_records_end_a_batch_by_their_holes_or_else_by_their_moved_neighbors() {
-        let deletions = |max_holes| {
-            let mut batch = Batch::new(&Config::default());
-            batch.allow_holes(max_holes);
-            while !batch.is_full() {
-                batch.kept(100_000);
-                batch.deleted_alone(100_000);
-            }
-            (batch.counted, batch.neighbors())
-        };
-        assert_eq!(deletions(None), (1000, Neighbors::Stay));
-        assert_eq!(deletions(Some(5_000_000)), (51, Neighbors::Stay));
-        assert_eq!(deletions(Some(0)), (21, Neighbors::Move));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Bucket, MaintenanceGuard, Op, Pacer, Placement, View};
+use backend::{Backend, Bucket, MaintenanceGuard, Op, Pacer, View};
 use bytes::Bytes;
 
 use crate::compaction::{FINISHED, Job};
@@ -134,20 +134,17 @@ impl Deleter<'_> {
     /// Returns `false` after a stop request.
     fn delete_indexed(&mut self, swept: &[Swept]) -> Result<bool, Error> {
         for chunk in swept.chunks(RECORDS_PER_LOOKUP) {
-            let placements = self.look_up(chunk)?;
-            if placements.contains(&Placement::Missing) {
+            if !self.has_obsolete_records(chunk)? {
                 // The record may be at a corrupt position. The scan must delete it before the
                 // tombstone of its key, or a restart between the two would bring the key back.
                 self.store.corrupt.mark_seen();
                 break;
             }
-            let mut placements = placements.into_iter();
             for change in chunk {
-                let bytes = REVISION_LEN + change.stamp.size() as usize;
                 if change.is_kept {
-                    self.batch.kept(bytes);
-                } else if let Some(placement) = placements.next() {
-                    self.delete(change.position().as_ref(), bytes, placement);
+                    self.batch.kept(REVISION_LEN + change.stamp.size() as usize);
+                } else {
+                    self.delete(change.position().as_ref());
                 }
                 if self.batch.is_full() && !self.end_step()? {
                     return Ok(false);
@@ -160,18 +157,18 @@ impl Deleter<'_> {
         Ok(true)
     }
 
-    /// Returns the placements of the records in `chunk` that are not kept.
-    fn look_up(&mut self, chunk: &[Swept]) -> Result<Vec<Placement>, Error> {
+    /// Returns whether the file has all records of `chunk` that are not kept.
+    fn has_obsolete_records(&mut self, chunk: &[Swept]) -> Result<bool, Error> {
         let obsolete = || chunk.iter().filter(|change| !change.is_kept);
         let positions: Vec<RevisionKey> = obsolete().map(Swept::position).collect();
         if positions.is_empty() {
-            return Ok(Vec::new());
+            return Ok(true);
         }
         let view = self.view();
-        let placements = view.placements(Bucket::Key, &positions)?;
+        let has_all = view.has_all(Bucket::Key, &positions)?;
         let bytes = obsolete().map(|change| change.stamp.size() as usize).sum();
         self.count_read(&view, bytes);
-        Ok(placements)
+        Ok(has_all)
     }
 
     /// Reads all records, and deletes those that `swept` does not keep, whether it has them or not.
@@ -209,7 +206,7 @@ impl Deleter<'_> {
             bytes += key.len() + value.len();
             match scan.add(key, value) {
                 Ok(true) => self.batch.kept(key.len() + value.len()),
-                Ok(false) => self.delete(key, key.len() + value.len(), Placement::Shared),
+                Ok(false) => self.delete(key),
                 Err(error) => {
                     result = Err(error);
                     return ControlFlow::Break(());
@@ -238,11 +235,8 @@ impl Deleter<'_> {
         }
     }
 
-    fn delete(&mut self, key: &[u8], bytes: usize, placement: Placement) {
-        match placement {
-            Placement::Alone => self.batch.deleted_alone(bytes),
-            Placement::Shared | Placement::Missing => self.batch.deleted(),
-        }
+    fn delete(&mut self, key: &[u8]) {
+        self.batch.deleted();
         self.keys.push(Bytes::copy_from_slice(key));
     }
 
@@ -270,9 +264,6 @@ impl Deleter<'_> {
         let latency = self.backend.file_stats().last_commit.meta_sync;
         self.batch
             .resize(latency, self.store.compaction.is_behind());
-        let usage = self.store.usage(&self.backend);
-        self.batch.allow_holes(usage.map(|it| it.hole_allowance()));
-        self.backend.set_neighbors(self.batch.neighbors());
         self.began = now();
     }
 

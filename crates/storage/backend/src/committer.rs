@@ -53,9 +53,8 @@ fn commit(shared: &BackendState, force_position: bool) -> Result<(), Error> {
             frozen.batches.last().map(|last| last.watermark),
             Some(watermark)
         );
-        let neighbors = *shared.neighbors.lock();
         let mut store = shared.store();
-        let written = write(&mut store, &frozen.batches, neighbors);
+        let written = write(&mut store, &frozen.batches);
         let (base, stats) = match written {
             Ok(written) => written,
             Err(error) => return Err(shared.fail(&error)),
@@ -84,7 +83,6 @@ fn commit(shared: &BackendState, force_position: bool) -> Result<(), Error> {
 fn write(
     store: &mut Store,
     batches: &[Arc<Batch>],
-    neighbors: bbolt::Neighbors,
 ) -> Result<(bbolt::ReadTx, bbolt::CommitStats), Error> {
     failpoint::pass!(beforeStartDBTxn);
     let mut tx = store.db.write()?;
@@ -104,7 +102,6 @@ fn write(
             .ok_or(bbolt::Error::BucketNotFound)?;
         if bucket == Bucket::Key {
             target.set_fill_percent(FILL_PERCENT);
-            target.set_neighbors(neighbors);
         }
         for batch in batches {
             for (key, change) in batch.layer.bucket(bucket) {

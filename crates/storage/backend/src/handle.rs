@@ -294,18 +294,11 @@ impl Backend {
         result
     }
 
-    /// Sets what later commits do with the neighbors of deleted records. The caller must not change
-    /// this between [`Backend::demand_of_deletions`] and the commit of those deletions.
-    pub fn set_neighbors(&self, neighbors: bbolt::Neighbors) {
-        *self.shared.neighbors.lock() = neighbors;
-    }
-
     /// Returns what a commit would allocate that deletes these committed records.
     pub fn demand_of_deletions(&self, keys: &[Bytes]) -> Result<bbolt::Demand, Error> {
         let base = self.committed().base.clone();
         let name = Bucket::Key.name().as_bytes();
-        let neighbors = *self.shared.neighbors.lock();
-        Ok(base.demand_of_deletions(name, keys, crate::committer::FILL_PERCENT, neighbors)?)
+        Ok(base.demand_of_deletions(name, keys, crate::committer::FILL_PERCENT)?)
     }
 
     /// Returns whether at most half of the limit on uncommitted bytes is used, so that a small entry

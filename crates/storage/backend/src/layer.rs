@@ -27,10 +27,7 @@ pub(crate) fn cost(key: &[u8], change: Option<&Bytes>) -> usize {
 /// plans its deletions itself.
 fn additions(bucket: Bucket, key: &[u8], change: Option<&Bytes>) -> Additions {
     match (bucket, change) {
-        (Bucket::Key, Some(value)) => {
-            let len = key.len() + value.len();
-            Additions::record(len..=len)
-        }
+        (Bucket::Key, Some(value)) => Additions::record(key.len() + value.len()),
         (Bucket::Lease | Bucket::AuthUsers | Bucket::AuthRoles, _) => Additions::scattered_change(),
         _ => Additions::default(),
     }

@@ -45,7 +45,7 @@ mod ticket;
 mod view;
 mod writer;
 
-pub use bbolt::{Additions, Demand, FreeRuns, Neighbors, Placement, Room, Tail};
+pub use bbolt::{Additions, Demand, FreeRuns, Room, Tail};
 pub use bucket::Bucket;
 pub use chunks::Chunks;
 pub use config::{Config, Observer};

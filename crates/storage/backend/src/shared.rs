@@ -48,8 +48,6 @@ pub(crate) struct BackendState {
     peak_in_use: AtomicU64,
     pub ledger: Mutex<Ledger>,
     pub quota: OnceLock<u64>,
-    /// See [`crate::Backend::set_neighbors`].
-    pub neighbors: Mutex<bbolt::Neighbors>,
 }
 
 /// Cancels any defragmentation until it is dropped. See [`crate::Backend::cancel_defrag`].
@@ -73,7 +71,6 @@ impl BackendState {
             handle: Mutex::new(db.clone()),
             ledger: Mutex::new(Ledger::new(FileUsage::of(&db, tail_of(&db)))),
             quota: OnceLock::new(),
-            neighbors: Mutex::default(),
             store: Mutex::new(Store { db }),
             store_turnstile: Mutex::default(),
             defrag_tracker: Mutex::default(),

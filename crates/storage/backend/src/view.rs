@@ -130,15 +130,11 @@ impl View {
         self.frozen.base.request(bucket.name().as_bytes(), keys);
     }
 
-    /// Returns how the file stores each of the ascending `keys`, and reads the pages that their
-    /// deletion needs into the page cache. Uncommitted changes are ignored.
-    pub fn placements<K: AsRef<[u8]>>(
-        &self,
-        bucket: Bucket,
-        keys: &[K],
-    ) -> Result<Vec<bbolt::Placement>, Error> {
+    /// Returns whether the file has all of the ascending `keys`, and reads their leaves into the page
+    /// cache. Uncommitted changes are ignored.
+    pub fn has_all<K: AsRef<[u8]>>(&self, bucket: Bucket, keys: &[K]) -> Result<bool, Error> {
         let name = bucket.name().as_bytes();
-        Ok(self.frozen.base.placements(name, keys)?)
+        Ok(self.frozen.base.has_all(name, keys)?)
     }
 
     /// Returns where a scan can resume after a read error; see [`bbolt::ReadTx::key_after_leaf`].

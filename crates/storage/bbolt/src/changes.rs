@@ -15,7 +15,6 @@ use crate::freelist::Span;
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId, Nodes};
 use crate::page::{Location, Page};
 use crate::space::{NodeRef, Space};
-use crate::spill::Neighbors;
 
 /// Index of a bucket that the transaction has opened. 0 is the root bucket.
 pub(crate) type BucketId = usize;
@@ -41,7 +40,6 @@ pub(crate) struct BucketState {
     pub(crate) root: Root,
     pub(crate) sequence: u64,
     pub(crate) fill_percent: f64,
-    pub(crate) neighbors: Neighbors,
     /// Nested buckets that the transaction has opened.
     pub(crate) children: BTreeMap<Box<[u8]>, BucketId>,
     pub(crate) dirty: bool,
@@ -90,7 +88,6 @@ impl Changes {
             root,
             sequence,
             fill_percent: self.fill_percent,
-            neighbors: Neighbors::Stay,
             children: BTreeMap::new(),
             dirty: false,
             hint: None,

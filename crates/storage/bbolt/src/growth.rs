@@ -7,18 +7,15 @@
 //! The bounds follow from the rules in [`crate::split`], and a property test compares them with real
 //! commits. They leave out a stored freelist, which alternates between two places.
 
-use std::ops::{Add, RangeInclusive};
+use std::ops::Add;
 
 use crate::bucket::Bucket;
 use crate::changes::{Changes, ROOT_BUCKET};
 use crate::error::{Error, corrupt};
 use crate::format::{ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN};
 use crate::freelist::Freelist;
-use crate::spill::{self, Allocator, Neighbors};
-use crate::split;
+use crate::spill::{self, Allocator};
 
-/// The page size for which [`Additions`] knows which records are [dense](crate::split).
-const USUAL_PAGE_BYTES: usize = 4096;
 /// The pages for one small change in any place: a path of four levels, each of which may split.
 const PAGES_PER_SCATTERED_CHANGE: u64 = 8;
 /// The pages that every commit writes: the list of buckets, and one for the caller's bookkeeping.
@@ -33,27 +30,20 @@ const BRANCH_BYTES_PER_LEAF: u64 = 64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Additions {
     records: u64,
-    /// The size of all records. This and the next two include the elements' headers.
+    /// The size of all records. This and `largest` include the elements' headers.
     bytes: u64,
     largest: u64,
-    /// The largest record that is not dense. Every leaf with several records has such a one.
-    largest_paired: u64,
     scattered: u64,
 }
 
 impl Additions {
-    /// Returns one record, whose key and value together have a length in this range.
-    pub fn record(len: RangeInclusive<usize>) -> Self {
-        let bytes = (ELEMENT_LEN + len.end()) as u64;
-        let shortest = PAGE_HEADER_LEN + ELEMENT_LEN + len.start();
-        let longest = PAGE_HEADER_LEN + ELEMENT_LEN + len.end();
-        let is_dense = split::is_dense(ELEMENT_LEN + len.start(), USUAL_PAGE_BYTES)
-            && longest <= shortest.next_multiple_of(USUAL_PAGE_BYTES);
+    /// Returns one record, whose key and value together have at most `len` bytes.
+    pub fn record(len: usize) -> Self {
+        let bytes = (ELEMENT_LEN + len) as u64;
         Self {
             records: 1,
             bytes,
             largest: bytes,
-            largest_paired: if is_dense { 0 } else { bytes },
             scattered: 0,
         }
     }
@@ -105,12 +95,7 @@ impl Additions {
 
     /// Returns a bound on the pages of one leaf. Only its first two records can make it longer.
     fn longest_leaf(self, page_size: u64) -> u64 {
-        let first = if page_size == USUAL_PAGE_BYTES as u64 {
-            self.largest_paired
-        } else {
-            self.largest
-        };
-        let pair = self.bytes.min(first + self.largest);
+        let pair = self.bytes.min(2 * self.largest);
         (PAGE_HEADER_LEN as u64 + pair).div_ceil(page_size)
     }
 }
@@ -123,7 +108,6 @@ impl Add for Additions {
             records: self.records + other.records,
             bytes: self.bytes + other.bytes,
             largest: self.largest.max(other.largest),
-            largest_paired: self.largest_paired.max(other.largest_paired),
             scattered: self.scattered + other.scattered,
         }
     }
@@ -161,8 +145,7 @@ impl Bucket<'_> {
             if view.is_leaf() {
                 let record = |index| {
                     let element = view.element(index)?;
-                    let len = element.key.len() + element.value.len();
-                    Ok(Additions::record(len..=len))
+                    Ok(Additions::record(element.key.len() + element.value.len()))
                 };
                 let last_leaf = (0..view.count()).map(record).sum::<Result<_, Error>>()?;
                 return Ok(Tail {
@@ -203,7 +186,8 @@ impl Room {
     pub fn demand(&self, additions: Additions) -> Demand {
         let all = additions + self.tail.last_leaf;
         let leaf_pages = all.leaf_pages(self.page_size);
-        let leaves = leaf_pages.min(all.records);
+        // Every leaf but the last has at least two records.
+        let leaves = leaf_pages.min(all.records / 2 + 1);
         // The last branch of each level is rewritten and may split, and a new root may be added.
         let path = 2 * self.tail.branch_levels + 1;
         let branches = path + (leaves * BRANCH_BYTES_PER_LEAF).div_ceil(self.page_size);
@@ -237,13 +221,11 @@ pub(crate) fn demand_of_deletions<K: AsRef<[u8]>>(
     bucket: &[u8],
     keys: &[K],
     fill_percent: f64,
-    neighbors: Neighbors,
 ) -> Result<Demand, Error> {
     let page_size = changes.space().page_size();
     let id = changes.bucket(ROOT_BUCKET, bucket)?;
     let id = id.ok_or(Error::BucketNotFound)?;
     changes.buckets[id].fill_percent = fill_percent;
-    changes.buckets[id].neighbors = neighbors;
     for key in keys {
         changes.remove_element(id, key.as_ref())?;
     }

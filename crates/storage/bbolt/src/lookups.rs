@@ -6,10 +6,11 @@ use crate::format::{ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN, PageId};
 use crate::freelist::Span;
 use crate::page::Page;
 use crate::space::{NodeRef, Space, View};
+use crate::split::MAX_UNSPLIT_ELEMENTS;
 
 /// Maximum number of bytes in a request for adjacent leaves. The kernel may ignore any more.
 const MAX_REQUEST_BYTES: usize = 128 << 10;
-/// Maximum number of pages that are requested for the records that may share a leaf with a wanted one.
+/// Maximum number of pages that are requested for larger records that may share a leaf with a wanted one.
 const MAX_GUESSED_PAGES: u64 = 4;
 
 /// Starts reading the leaves of `keys`, each of which comes with the expected length of its value.
@@ -65,31 +66,20 @@ fn likely_leaf(
     let start = parent.child(index)?;
     let next = parent.child((index + 1).min(parent.count() - 1))?;
     let distance = next.saturating_sub(start);
-    let is_close = (len..=len + MAX_GUESSED_PAGES).contains(&distance);
+    let max_pages = (MAX_REQUEST_BYTES / space.page_size()) as u64;
+    let among_equals = (len * MAX_UNSPLIT_ELEMENTS as u64).min(max_pages);
+    let longest = among_equals.max(len + MAX_GUESSED_PAGES);
+    let is_close = (len..=longest).contains(&distance);
     let len = if is_close { distance } else { len };
     Ok(Span { start, len })
 }
 
-/// Where a key is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Placement {
-    /// The bucket does not have the key.
-    Missing,
-    /// The key has a leaf to itself, which its deletion frees without rewriting it.
-    Alone,
-    /// The key shares its leaf with other keys.
-    Shared,
-}
-
-/// Returns the placement of each of the ascending `keys` in a bucket without uncommitted changes.
-/// Afterwards the page cache has what their deletion needs, which excludes a value that is alone.
-pub(crate) fn placements<K: AsRef<[u8]>>(
-    bucket: &Bucket<'_>,
-    keys: &[K],
-) -> Result<Vec<Placement>, Error> {
+/// Returns whether a bucket without uncommitted changes has all of the ascending `keys`. Afterwards the
+/// page cache has their leaves.
+pub(crate) fn has_all<K: AsRef<[u8]>>(bucket: &Bucket<'_>, keys: &[K]) -> Result<bool, Error> {
     let space = bucket.space();
     let (NodeRef::Page(root), Some(first)) = (bucket.root(), keys.first()) else {
-        return in_leaf(&space.view(bucket.root())?, keys).collect();
+        return leaf_has_all(&space.view(bucket.root())?, keys);
     };
     let (_, _, height) = descend(space, root, first.as_ref(), MAX_DEPTH)?;
     let mut groups = Vec::new();
@@ -103,17 +93,14 @@ pub(crate) fn placements<K: AsRef<[u8]>>(
         rest = after;
     }
     for (leaf, _) in &groups {
-        if space.header(*leaf)?.count > 1 {
-            space.page_with_overflow_requested(*leaf)?;
-        }
+        space.page_with_overflow_requested(*leaf)?;
     }
-    let mut placements = Vec::with_capacity(keys.len());
     for (leaf, group) in groups {
-        for placement in in_leaf(&View::Page(space.page(leaf)?), group) {
-            placements.push(placement?);
+        if !leaf_has_all(&View::Page(space.page(leaf)?), group)? {
+            return Ok(false);
         }
     }
-    Ok(placements)
+    Ok(true)
 }
 
 /// Implements [`crate::ReadTx::key_after_leaf`].
@@ -160,16 +147,11 @@ fn descend<'a>(
 
 /// A branch in place of `leaf` means that the tree is uneven, which no writer produces. Its keys
 /// then count as missing.
-fn in_leaf<K: AsRef<[u8]>>(
-    leaf: &View<'_>,
-    keys: &[K],
-) -> impl Iterator<Item = Result<Placement, Error>> {
-    keys.iter().map(|key| {
-        let is_found = leaf.is_leaf() && leaf.search(key.as_ref())?.1;
-        Ok(match (is_found, leaf.count()) {
-            (false, _) => Placement::Missing,
-            (true, 1) => Placement::Alone,
-            (true, _) => Placement::Shared,
-        })
-    })
+fn leaf_has_all<K: AsRef<[u8]>>(leaf: &View<'_>, keys: &[K]) -> Result<bool, Error> {
+    for key in keys {
+        if !leaf.is_leaf() || !leaf.search(key.as_ref())?.1 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

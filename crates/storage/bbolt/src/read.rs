@@ -12,7 +12,7 @@ use crate::db::DbInner;
 use crate::error::Error;
 use crate::format::{ELEMENT_BUCKET, Meta};
 use crate::growth::{self, Demand};
-use crate::lookups::{self, Placement};
+use crate::lookups;
 use crate::space::{NodeRef, Space};
 
 /// A read transaction: a state of the database that later commits do not affect. Clones share the
@@ -118,29 +118,24 @@ impl ReadTx {
     }
 
     /// Returns exactly what a commit would allocate that deletes `keys` from a top-level bucket of this
-    /// state, with these settings.
+    /// state, with this fill factor.
     pub fn demand_of_deletions<K: AsRef<[u8]>>(
         &self,
         bucket: &[u8],
         keys: &[K],
         fill_percent: f64,
-        neighbors: crate::Neighbors,
     ) -> Result<Demand, Error> {
         let Pin { shared, map, meta } = &*self.pin;
         let changes = Changes::new(Arc::clone(map), meta, shared.options.fill_percent);
-        growth::demand_of_deletions(changes, bucket, keys, fill_percent, neighbors)
+        growth::demand_of_deletions(changes, bucket, keys, fill_percent)
     }
 
-    /// Returns the placement of each of the ascending `keys` in a top-level bucket, and reads the
-    /// pages that their deletion needs into the page cache.
-    pub fn placements<K: AsRef<[u8]>>(
-        &self,
-        bucket: &[u8],
-        keys: &[K],
-    ) -> Result<Vec<Placement>, Error> {
+    /// Returns whether a top-level bucket has all of the ascending `keys`, and reads their leaves into the
+    /// page cache.
+    pub fn has_all<K: AsRef<[u8]>>(&self, bucket: &[u8], keys: &[K]) -> Result<bool, Error> {
         match self.bucket(bucket)? {
-            Some(bucket) => lookups::placements(&bucket, keys),
-            None => Ok(vec![Placement::Missing; keys.len()]),
+            Some(bucket) => lookups::has_all(&bucket, keys),
+            None => Ok(keys.is_empty()),
         }
     }
 

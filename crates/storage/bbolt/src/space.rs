@@ -250,7 +250,7 @@ impl<'a> Space<'a> {
         let offset = id.saturating_mul(self.page_size);
         self.announce(offset, self.page_size(), read_ahead)?;
         let page = self.page(id)?;
-        if self.is_requested_in_parts(&page) {
+        if is_requested_in_parts(&page) {
             for index in 0..page.count().min(MAX_REQUESTED_KEYS) {
                 let (key, location) = page.key(index)?;
                 self.announce(location.offset, key.len(), read_ahead)?;
@@ -261,13 +261,6 @@ impl<'a> Space<'a> {
         Ok(View::Page(page))
     }
 
-    /// Returns whether a search requests only the keys of a node. A deletion then frees a value that
-    /// has a leaf to itself without reading it.
-    fn is_requested_in_parts(&self, page: &Page<'a>) -> bool {
-        let is_lone_value = page.count() == 1 && page.len() > self.page_size();
-        is_lone_value || page.len() > MAX_REQUESTED_NODE_BYTES
-    }
-
     /// Announces an element of `leaf`, unless [`Space::view_for_search`] has done so.
     pub(crate) fn announce_element(
         &self,
@@ -276,7 +269,7 @@ impl<'a> Space<'a> {
         read_ahead: ReadAhead,
     ) -> Result<(), Error> {
         if let Some(element) = element
-            && matches!(leaf, View::Page(page) if self.is_requested_in_parts(page))
+            && matches!(leaf, View::Page(page) if is_requested_in_parts(page))
         {
             let len = element.key.len() + element.value.len();
             self.announce(element.location.offset, len, read_ahead)?;
@@ -292,6 +285,11 @@ impl<'a> Space<'a> {
             (NodeRef::Node(_), None) => Err(corrupt(0, "changed node in a read transaction")),
         }
     }
+}
+
+/// Returns whether a search requests only the keys of a node.
+fn is_requested_in_parts(page: &Page<'_>) -> bool {
+    page.len() > MAX_REQUESTED_NODE_BYTES
 }
 
 /// A node of the tree, either in the file or in memory.

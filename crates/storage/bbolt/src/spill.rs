@@ -11,18 +11,7 @@ use crate::format::{
 use crate::freelist::{Freelist, Span};
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId};
 use crate::page::Location;
-use crate::split::{MIN_DENSE_PAGES, Part, Splitter, is_dense};
-
-/// What a commit does with the dense elements that stand alone beside a leaf that it empties.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Neighbors {
-    /// They stay in their pages. That is fast, but leaves a short free run between them.
-    #[default]
-    Stay,
-    /// The two before it and the one after it move to other free pages, so that the freed runs join. Go's
-    /// bbolt rewrites the same three: it stores them in pairs, and merges half a pair with the previous one.
-    Move,
-}
+use crate::split::{Part, Splitter};
 
 /// The part of a node that becomes one page.
 #[derive(Clone, Copy, Debug)]
@@ -65,9 +54,7 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
         };
         let fill = changes.buckets[id].fill_percent.clamp(0.1, 1.0);
         let mut merger = Merger {
-            neighbors: changes.buckets[id].neighbors,
             changes,
-            page_size,
             underfull_bytes: (page_size as f64 * fill) as usize / 2,
         };
         merger.rebalance(root, 0)?;
@@ -94,10 +81,8 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
 
 struct Merger<'t> {
     changes: &'t mut Changes,
-    page_size: usize,
     /// The size up to which a node is underfull. As in Go's bbolt, that is half of its fill target.
     underfull_bytes: usize,
-    neighbors: Neighbors,
 }
 
 impl Merger<'_> {
@@ -113,21 +98,12 @@ impl Merger<'_> {
         let entries = std::mem::take(self.changes.nodes.branch_mut(node)?);
         let before = entries.len();
         let mut kept: Vec<BranchEntry> = Vec::with_capacity(before);
-        let mut follows_a_gap = false;
-        for mut entry in entries {
+        for entry in entries {
             if let Child::Node(child) = entry.child {
                 self.rebalance(child, depth + 1)?;
                 if self.changes.nodes.get(child).len() == 0 {
-                    for previous in kept.iter_mut().rev().take(2) {
-                        self.move_neighbor(&mut previous.child)?;
-                    }
-                    follows_a_gap = true;
                     continue;
                 }
-            }
-            if follows_a_gap {
-                self.move_neighbor(&mut entry.child)?;
-                follows_a_gap = false;
             }
             self.append(&mut kept, entry, depth)?;
         }
@@ -135,19 +111,6 @@ impl Merger<'_> {
         let node = self.changes.nodes.get_mut(node);
         node.entries = Entries::Branch(kept);
         node.shrunk |= shrunk;
-        Ok(())
-    }
-
-    /// Has the commit rewrite a neighbor of an emptied node, if [`Neighbors::Move`] applies to it.
-    fn move_neighbor(&mut self, child: &mut Child) -> Result<(), Error> {
-        let (Neighbors::Move, Child::Page(id)) = (self.neighbors, *child) else {
-            return Ok(());
-        };
-        let page = self.changes.space().requested_page(id)?;
-        let is_long = page.len() >= MIN_DENSE_PAGES * self.page_size;
-        if page.is_leaf() && page.count() == 1 && is_long {
-            *child = Child::Node(self.changes.materialize_page(id)?);
-        }
         Ok(())
     }
 
@@ -160,10 +123,7 @@ impl Merger<'_> {
         let limit = self.underfull_bytes;
         match (node.len(), node.is_leaf()) {
             (2.., _) => node.shrunk && size_of(&node.entries, limit) <= limit,
-            (_, true) => {
-                let element = size_of(&node.entries, usize::MAX) - PAGE_HEADER_LEN;
-                node.shrunk && !is_dense(element, self.page_size)
-            }
+            (_, true) => node.shrunk,
             // Go's bbolt panics on a branch with one child, so it is merged even if the file had it.
             (_, false) => true,
         }

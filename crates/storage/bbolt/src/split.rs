@@ -1,29 +1,16 @@
 //! Splitting: divides the elements of a node among pages.
 //!
 //! The file must not reach a quota sooner than etcd's, so the parts are those of Go's bbolt, or take
-//! fewer pages. The one exception is a *dense* element, which takes at least four pages and leaves at
-//! most a tenth of them unused. If a part has only dense elements, each gets a leaf to itself, and a
-//! deletion [need not rewrite](crate::Neighbors) a neighbor. No layout can store them in less than nine
-//! tenths of those pages.
+//! fewer pages. Large values share leaves too. With a leaf each, a deletion would rewrite no neighbor,
+//! but those rewrites are what joins short free runs and merges the small leaves between large values.
 
 use crate::format::{MAX_ELEMENTS, PAGE_HEADER_LEN};
 
 /// Go's bbolt does not split a node of this many elements, however large they are.
-const MAX_UNSPLIT_ELEMENTS: usize = 4;
-/// The fewest pages of a dense element. Its leaf is not merged, which can cost the next leaf a page.
-pub(crate) const MIN_DENSE_PAGES: usize = 4;
-/// A dense element leaves at most its pages' size divided by this number unused.
-const DENSE_WASTE_DIVISOR: usize = 10;
+pub(crate) const MAX_UNSPLIT_ELEMENTS: usize = 4;
 
 /// The end index of a part, and its size in bytes with the page header.
 pub(crate) type Part = (usize, usize);
-
-/// Returns whether an element of `bytes`, with its header, is dense.
-pub(crate) fn is_dense(bytes: usize, page_size: usize) -> bool {
-    let used = PAGE_HEADER_LEN + bytes;
-    let allocated = used.next_multiple_of(page_size);
-    allocated >= MIN_DENSE_PAGES * page_size && allocated - used <= allocated / DENSE_WASTE_DIVISOR
-}
 
 /// The elements of one node.
 pub(crate) struct Splitter {
@@ -57,11 +44,6 @@ impl Splitter {
     /// Returns whether the node needs no split.
     pub(crate) fn fits_a_page(&self) -> bool {
         self.end_within(0, self.page_size) == self.count()
-    }
-
-    fn are_dense(&self, start: usize, end: usize) -> bool {
-        let mut bounds = self.offsets[start..=end].windows(2);
-        bounds.all(|it| is_dense(it[1] - it[0], self.page_size))
     }
 
     /// Returns the end of the longest part from `start` that takes at most `limit` bytes.
@@ -111,17 +93,7 @@ impl Splitter {
 
     /// Splits a leaf that has only grown.
     pub(crate) fn grown_leaf(&self, fill: f64) -> Vec<Part> {
-        let mut parts = Vec::new();
-        let mut start = 0;
-        for (end, bytes) in self.parts(|start| self.filled_end(start, fill)) {
-            if end > start && self.are_dense(start, end) {
-                parts.extend((start..end).map(|at| (at + 1, self.bytes(at, at + 1))));
-            } else {
-                parts.push((end, bytes));
-            }
-            start = end;
-        }
-        parts
+        self.parts(|start| self.filled_end(start, fill))
     }
 
     /// Splits a leaf that has lost elements, or was merged from several.
@@ -152,10 +124,9 @@ impl Splitter {
         let full_page = self.end_within(start, self.page_size);
         // One element less avoids a last leaf with a single one.
         let one_page = [full_page.saturating_sub(1), full_page];
-        let few = start + 1..=self.count().min(start + MAX_UNSPLIT_ELEMENTS);
-        let ends = few.chain(one_page).filter(move |end| *end > start);
-        // A lone element that is not dense would never be merged when its neighbors are deleted.
-        ends.filter(move |end| (*end == start + 1) == self.are_dense(start, *end))
+        let few = start + 2..=self.count().min(start + MAX_UNSPLIT_ELEMENTS);
+        // The deletion of a lone element would drop its leaf, and merge nothing.
+        few.chain(one_page).filter(move |end| *end > start + 1)
     }
 }
 
@@ -230,13 +201,11 @@ mod tests {
     }
 
     #[test]
-    fn only_dense_elements_among_dense_ones_are_stored_singly() {
-        for size in [15_000, 20_000, 1_000_000] {
-            assert_eq!(grown(&[size; 3], 0.5), [1, 1, 1]);
-            assert_eq!(shrunk(&[size; 3]), [1, 1, 1]);
+    fn large_elements_share_their_leaves() {
+        for size in [12_200, 15_000, 1_000_000] {
+            assert_eq!(grown(&[size; 4], 0.5), [2, 2]);
+            assert_eq!(shrunk(&[size; 3]), [3]);
         }
-        assert_eq!(grown(&[12_200; 4], 0.5), [2, 2]);
-        assert_eq!(grown(&[13_500; 4], 0.5), [2, 2]);
         assert_eq!(grown(&[5_000; 5], 0.5), [2, 2, 1]);
         assert_eq!(grown(&[15_000, 300, 300, 15_000], 0.5), [2, 2]);
     }
@@ -263,10 +232,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn appended_leaves_stay_within_a_tenth_of_etcds(sizes in repeated_sizes()) {
-            let ours = pages(&sizes, &grown(&sizes, 0.9));
-            // The last leaf, which the next append rewrites, may differ.
-            prop_assert!(9 * (ours - 1) <= 10 * pages(&sizes, &etcd(&sizes)));
+        fn appended_leaves_are_those_of_etcd(sizes in repeated_sizes()) {
+            let ours = grown(&sizes, 0.9);
+            let theirs = etcd(&sizes);
+            // The last two leaves may differ, because etcd leaves at least three elements in its last one.
+            prop_assert!(ours.starts_with(&theirs[..theirs.len().saturating_sub(2)]));
         }
 
         #[test]

@@ -212,9 +212,4 @@ impl<'a> BucketMut<'a> {
     pub fn set_fill_percent(&mut self, fill_percent: f64) {
         self.changes.buckets[self.id].fill_percent = fill_percent;
     }
-
-    /// Sets what this transaction does with the neighbors of the leaves that it empties in this bucket.
-    pub fn set_neighbors(&mut self, neighbors: crate::Neighbors) {
-        self.changes.buckets[self.id].neighbors = neighbors;
-    }
 }

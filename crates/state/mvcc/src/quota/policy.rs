@@ -6,8 +6,6 @@ use backend::{Additions, Demand, FileUsage};
 const MIN_STEP_BYTES: u64 = 1 << 20;
 /// The quota divided by this number is the step, if that is larger.
 const STEP_DIVISOR: u64 = 128;
-/// The room below the quota divided by this number is the most free space that a compaction leaves in short runs.
-const HOLES_DIVISOR: u64 = 10;
 /// Free space that the file always has, because a commit writes new pages before it releases the
 /// old ones. Only free space beyond this counts as available.
 const RESERVED_FREE_BYTES: u64 = 256 << 10;
@@ -168,17 +166,6 @@ impl Usage {
             return BatchDecision::ReleaseViews;
         }
         BatchDecision::Commit
-    }
-
-    /// Returns how many more bytes a compaction may free without [moving](backend::Neighbors) their
-    /// neighbors. Larger values may be unable to use such holes, which etcd's file does not have. All free
-    /// space counts against the limit, so the holes never take more than a tenth of the room that the records leave.
-    pub fn hole_allowance(&self) -> u64 {
-        let file = &self.file;
-        let records = file.in_use.saturating_sub(file.pinned);
-        let free = file.size.saturating_sub(records);
-        let room = self.quota.saturating_sub(records);
-        (room / HOLES_DIVISOR).saturating_sub(free)
     }
 
     fn step(&self) -> u64 {

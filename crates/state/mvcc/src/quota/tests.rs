@@ -11,7 +11,7 @@ const PAGES_PER_MIB: u64 = 256;
 
 /// Returns records of just below a MiB each.
 fn records(count: usize) -> Additions {
-    std::iter::repeat_n(Additions::record(1_040_000..=1_040_000), count).sum()
+    std::iter::repeat_n(Additions::record(1_040_000), count).sum()
 }
 
 /// Returns a compacted store from its sizes in MiB. Its free pages form one run.
@@ -70,13 +70,6 @@ impl Usage {
     }
 }
 
-#[test]
-fn free_and_pinned_pages_count_against_the_allowance_for_holes() {
-    assert_eq!(file(90, 90).hole_allowance(), MIB);
-    assert_eq!(file(24, 22).pinning(2).hole_allowance(), 4 * MIB);
-    assert_eq!(file(40, 20).hole_allowance(), 0);
-}
-
 /// Each row decides a write of one MiB, and a batch that rewrites four leaves of one MiB.
 #[test]
 fn decisions_follow_the_table() {
@@ -93,7 +86,7 @@ fn decisions_follow_the_table() {
         (file(20, 20).ahead(70), Appends, GO, Commit),
         (file(20, 20).ahead(80), Appends, COMMIT, Commit),
         (file(96, 1).ahead(80), Appends, GO, Commit),
-        (file(96, 1).ahead(80).in_runs_of(256), Appends, GO, Commit),
+        (file(96, 1).ahead(70).in_runs_of(512), Appends, GO, Commit),
         (file(98, 1).ahead(2).in_runs_of(100), Appends, COMMIT, Split),
         // A file that is too large takes writes until they grow it.
         (file(150, 50).ahead(30), ReusesFreePages, GO, Commit),

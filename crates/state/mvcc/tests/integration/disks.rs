@@ -7,21 +7,21 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::common::Member;
 
-/// The number of readable records after the unreadable one.
+/// The number of readable records after the unreadable leaf.
 const LATER_RECORDS: usize = 50;
-/// The size of a value that fills its pages. Only between such values does a large one get a leaf to itself.
-const DENSE_BYTES: usize = 15_000;
 
 /// Cuts the end off the file. Only one large value is there, because all else fits into free pages.
 fn with_unreadable_value(dir: &std::path::Path) -> Member {
     let mut member = Member::open(dir);
     member.put("first", &"x".repeat(600_000));
     member.backend.flush().unwrap();
-    let revision = member.put("first", &"x".repeat(DENSE_BYTES));
+    let revision = member.put("first", "small");
     member.compact(revision).unwrap();
+    // A leaf has at least two records.
+    member.put("second", "small");
     member.put("unreadable", &"x".repeat(3_000_000));
-    member.put("next", &"x".repeat(DENSE_BYTES));
-    for number in 1..LATER_RECORDS {
+    member.put("neighbor", "small");
+    for number in 0..LATER_RECORDS {
         member.put(&number.to_string(), &"x".repeat(1000));
     }
     member.backend.flush().unwrap();
@@ -44,7 +44,7 @@ fn scrubber_reports_an_unreadable_page_and_continues_after_it() {
     let error = step().unwrap_err().to_string();
     assert!(error.contains("read a page"), "{error}");
     assert!(!step().unwrap(), "the pass has not verified everything");
-    assert_eq!(records.get(), 1 + LATER_RECORDS);
+    assert_eq!(records.get(), 2 + LATER_RECORDS);
 }
 
 #[test]

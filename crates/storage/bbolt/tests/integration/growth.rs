@@ -1,6 +1,6 @@
 //! The bounds on the file's growth, against real commits of seeded mixtures of record sizes.
 
-use bbolt::{Additions, BucketMut, Db, Demand, Neighbors, Options, Room};
+use bbolt::{Additions, BucketMut, Db, Demand, Options, Room};
 use primitives::Rng;
 
 use crate::support::open;
@@ -50,8 +50,7 @@ fn commit(db: &Db, demand: Demand, change: impl FnOnce(&mut BucketMut<'_>)) -> u
 }
 
 fn append(db: &Db, records: &[(Key, usize)]) {
-    let addition =
-        |(key, size): &(Key, usize)| Additions::record(key.len() + size..=key.len() + size);
+    let addition = |(key, size): &(Key, usize)| Additions::record(key.len() + size);
     let demand = room(db).demand(records.iter().map(addition).sum());
     let pages = commit(db, demand, |bucket| {
         for (key, size) in records {
@@ -61,14 +60,13 @@ fn append(db: &Db, records: &[(Key, usize)]) {
     assert!(pages <= demand.pages, "{pages} exceed {demand:?}");
 }
 
-fn delete(db: &Db, keys: &[Key], neighbors: Neighbors) {
+fn delete(db: &Db, keys: &[Key]) {
     let planned = db
         .read()
         .unwrap()
-        .demand_of_deletions(BUCKET, keys, FILL_PERCENT, neighbors);
+        .demand_of_deletions(BUCKET, keys, FILL_PERCENT);
     let demand = planned.unwrap();
     let pages = commit(db, demand, |bucket| {
-        bucket.set_neighbors(neighbors);
         for key in keys {
             assert!(bucket.delete(key).unwrap());
         }
@@ -108,8 +106,7 @@ fn run(seed: u64) {
 
         let percent = rng.pick(&[0, 10, 50, 90]);
         let overwritten: Vec<Key> = stored.extract_if(.., |_| rng.chance(percent)).collect();
-        let neighbors = rng.pick(&[Neighbors::Stay, Neighbors::Move]);
-        delete(&db, &overwritten, neighbors);
+        delete(&db, &overwritten);
     }
 }
 

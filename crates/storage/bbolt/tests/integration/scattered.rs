@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use bbolt::{Db, Options, Placement};
+use bbolt::{Db, Options};
 use testkit::Skip;
 
 use crate::support::{assert_valid, open};
@@ -12,6 +12,7 @@ const KEYS: u32 = 4000;
 const VALUE: [u8; 15_000] = [7; 15_000];
 /// One in this many keys stays in the file.
 const KEPT_RATIO: u32 = 10;
+/// The most that a value adds to its leaf.
 const LEAF_BYTES: u64 = 16 << 10;
 
 fn options() -> Options {
@@ -21,8 +22,8 @@ fn options() -> Options {
     }
 }
 
-/// Writes the file, and returns its keys and the bytes that the deletions wrote.
-fn write(path: &Path) -> (Vec<[u8; 4]>, u64) {
+/// Writes the file, and returns its keys.
+fn write(path: &Path) -> Vec<[u8; 4]> {
     let db = open(path, options());
     let mut tx = db.write().unwrap();
     let mut bucket = tx.create_bucket(b"key").unwrap();
@@ -36,10 +37,10 @@ fn write(path: &Path) -> (Vec<[u8; 4]>, u64) {
     for number in deleted {
         bucket.delete(&number.to_be_bytes()).unwrap();
     }
-    let written = tx.commit().unwrap().bytes;
+    tx.commit().unwrap();
     assert_valid(&db.read().unwrap());
     db.close().unwrap();
-    (kept.into_iter().map(u32::to_be_bytes).collect(), written)
+    kept.into_iter().map(u32::to_be_bytes).collect()
 }
 
 fn bytes_read_by_this_thread() -> u64 {
@@ -81,15 +82,11 @@ fn check(path: &Path, name: &str, max_bytes: u64, read: impl Fn(&Db)) {
 }
 
 #[test]
-fn scans_and_deletions_touch_only_the_pages_that_they_need() {
+fn scans_and_lookups_touch_only_the_pages_that_they_need() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("db");
-    let (keys, written) = write(&path);
+    let keys = write(&path);
     let leaf_bytes = keys.len() as u64 * LEAF_BYTES;
-    assert!(
-        written < leaf_bytes / 50,
-        "no value is rewritten: {written}"
-    );
     for is_checked in [false, true] {
         check(&path, "a cursor", leaf_bytes * 5 / 4, |db| {
             let tx = db.read().unwrap();
@@ -116,17 +113,8 @@ fn scans_and_deletions_touch_only_the_pages_that_they_need() {
         }
         assert!(bytes_read_by_this_thread() - requested < leaf_bytes / 2);
     });
-    check(&path, "a lookup of placements", leaf_bytes / 2, |db| {
-        let placements = db.read().unwrap().placements(b"key", &keys).unwrap();
-        assert_eq!(placements, vec![Placement::Alone; keys.len()]);
-    });
-    // A deletion searches in the same way, but the first write transaction would read the whole file.
-    check(&path, "a search for keys", leaf_bytes / 2, |db| {
-        let tx = db.read().unwrap();
-        let bucket = tx.bucket(b"key").unwrap().unwrap();
-        for key in &keys {
-            assert!(bucket.bucket(key).unwrap().is_none());
-        }
+    check(&path, "a search for keys", leaf_bytes * 5 / 4, |db| {
+        assert!(db.read().unwrap().has_all(b"key", &keys).unwrap());
     });
 }
 
@@ -135,7 +123,7 @@ fn scans_and_deletions_touch_only_the_pages_that_they_need() {
 fn scans_of_a_file_that_fits_into_the_cache_read_ahead() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("db");
-    let (keys, _) = write(&path);
+    let keys = write(&path);
     let reads_ahead = |name: &str, read: &dyn Fn(&bbolt::ReadTx, bbolt::Bucket<'_>)| {
         let cached = Options {
             max_prefetch_bytes: u64::MAX,
@@ -153,7 +141,10 @@ fn scans_of_a_file_that_fits_into_the_cache_read_ahead() {
     reads_ahead("a cursor", &|_, bucket| {
         let mut cursor = bucket.cursor();
         cursor.first().unwrap();
-        cursor.next().unwrap();
+        // The first leaf has at most four values.
+        for _ in 0..4 {
+            cursor.next().unwrap();
+        }
     });
     reads_ahead("a lookup", &|_, bucket| {
         bucket.lookups()(&keys[100]).unwrap();
@@ -185,8 +176,6 @@ fn request_covers_the_whole_of_a_shared_leaf() {
     tx.commit().unwrap();
     let wanted = (0..KEYS).step_by(20).map(u32::to_be_bytes);
     let wanted: Vec<_> = wanted.collect();
-    let placements = db.read().unwrap().placements(b"key", &wanted).unwrap();
-    assert!(placements.iter().all(|it| *it == Placement::Shared));
     db.close().unwrap();
     let first_pages = wanted.len() as u64 * 4096;
     check(&path, "shared leaves", 4 * first_pages, |db| {
@@ -206,7 +195,7 @@ fn request_covers_the_whole_of_a_shared_leaf() {
 fn leaves_have_every_item_once_and_in_file_order() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
-    let (mut keys, _) = write(&path);
+    let mut keys = write(&path);
     let db = open(&path, options());
     let mut tx = db.write().unwrap();
     let mut bucket = tx.bucket(b"key").unwrap().unwrap();
@@ -231,14 +220,10 @@ fn leaves_have_every_item_once_and_in_file_order() {
 }
 
 #[test]
-fn placements_tell_missing_keys_and_shared_leaves() {
-    use Placement::{Alone, Missing, Shared};
+fn one_missing_key_among_several_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(&dir.path().join("db"), options());
-    let placements = || {
-        let keys = ["", "a", "b", "bb", "c", "d", "e"];
-        db.read().unwrap().placements(b"key", &keys).unwrap()
-    };
+    let has_all = |keys: &[&str]| db.read().unwrap().has_all(b"key", keys).unwrap();
     let put = |keys: [&[u8]; 2], value: &[u8]| {
         let mut tx = db.write().unwrap();
         let mut bucket = tx.create_bucket_if_missing(b"key").unwrap();
@@ -247,12 +232,17 @@ fn placements_tell_missing_keys_and_shared_leaves() {
         }
         tx.commit().unwrap();
     };
-    assert_eq!(placements(), [Missing; 7]);
+    assert!(!has_all(&["a"]));
     // The bucket is inline.
     put([b"a", b"b"], b"small");
-    let expected = [Missing, Shared, Shared, Missing, Missing, Missing, Missing];
-    assert_eq!(placements(), expected);
+    assert!(has_all(&["a", "b"]));
+    assert!(!has_all(&["a", "b", "c"]));
     put([b"c", b"d"], &VALUE);
-    let expected = [Missing, Shared, Shared, Missing, Alone, Alone, Missing];
-    assert_eq!(placements(), expected);
+    let present = ["a", "b", "c", "d"];
+    assert!(has_all(&present));
+    for missing in ["", "bb", "cc", "e"] {
+        let mut keys = [&present[..], &[missing]].concat();
+        keys.sort_unstable();
+        assert!(!has_all(&keys), "{missing}");
+    }
 }

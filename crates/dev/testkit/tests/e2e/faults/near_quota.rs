@@ -95,10 +95,22 @@ async fn compactions_of_any_mixture_stay_within_the_quota() {
     }
 }
 
-/// Fills four fifths of the quota with values of 15 KB, and replaces those that `is_deleted` picks by
-/// larger ones.
+/// Removes the keys below `folder` from the file, and returns their number.
+async fn delete_and_compact(clients: &mut Clients, folder: &str) -> i64 {
+    let deletion = pb::DeleteRangeRequest {
+        range_end: format!("{folder}0").into(),
+        ..client::delete(format!("{folder}/"))
+    };
+    let deletion = clients.kv.delete_range(deletion).await.unwrap();
+    let revision = clients.revision().await.unwrap();
+    clients.compact(revision, true).await.unwrap();
+    deletion.get_ref().deleted
+}
+
+/// Fills three quarters of the quota with values of 15 KB, and replaces those that `is_deleted` picks by
+/// larger ones. etcd needs more than this quota.
 async fn replace_by_larger_values(mut is_deleted: impl FnMut(usize) -> bool) {
-    const QUOTA: i64 = 25_000_000;
+    const QUOTA: i64 = 28_000_000;
     let (_server, mut clients) = start(&[&format!("--quota-backend-bytes={QUOTA}")]);
     let record = |number| {
         let prefix = if is_deleted(number) {
@@ -112,14 +124,8 @@ async fn replace_by_larger_values(mut is_deleted: impl FnMut(usize) -> bool) {
     for part in records.chunks(50) {
         put_all(&mut clients, part).await;
     }
-    let deletion = pb::DeleteRangeRequest {
-        range_end: "deleted0".into(),
-        ..client::delete("deleted/")
-    };
-    let deletion = clients.kv.delete_range(deletion).await.unwrap();
-    let revision = clients.revision().await.unwrap();
-    clients.compact(revision, true).await.unwrap();
-    for number in 0..deletion.get_ref().deleted * 15_000 / 200_000 {
+    let deleted = delete_and_compact(&mut clients, "deleted").await;
+    for number in 0..deleted * 15_000 / 200_000 {
         put_all(&mut clients, &[(number.to_string(), 200_000)]).await;
     }
     assert!(file_size(&mut clients).await < QUOTA);
@@ -131,6 +137,48 @@ async fn larger_values_reuse_the_space_of_scattered_large_ones() {
     let mut rng = Rng::new(0);
     replace_by_larger_values(|_| rng.chance(50)).await;
     replace_by_larger_values(|number| number % 4 == 1).await;
+}
+
+#[tokio::test]
+async fn small_records_are_merged_when_their_large_neighbors_go_one_by_one() {
+    const JOBS: usize = 400;
+    let (_server, mut clients) = start(&[]);
+    for job in 0..JOBS {
+        let records = [
+            ("job", 200),
+            ("index", 200),
+            ("input", 16_000),
+            ("result", 16_000),
+        ];
+        let records = records.map(|(folder, size)| (format!("{folder}/{job}"), size));
+        put_all(&mut clients, &records).await;
+    }
+    delete_and_compact(&mut clients, "input").await;
+    delete_and_compact(&mut clients, "result").await;
+    clients.flush_to_disk().await.unwrap();
+    let status = clients.maintenance.status(pb::StatusRequest::default());
+    let in_use = status.await.unwrap().get_ref().db_size_in_use as usize;
+    assert!(in_use < JOBS * 2048, "{in_use} bytes");
+}
+
+/// etcd stays 13% below this quota.
+#[tokio::test]
+async fn holes_and_partly_used_pages_together_raise_no_alarm() {
+    let (_server, mut clients) = start(&["--quota-backend-bytes=40265318"]);
+    let record = |number: usize| {
+        let folder = ["deleted", "kept"][number % 2];
+        (format!("{folder}/{number}"), 15_000)
+    };
+    for part in (0..400).map(record).collect::<Vec<_>>().chunks(50) {
+        put_all(&mut clients, part).await;
+    }
+    delete_and_compact(&mut clients, "deleted").await;
+    let larger = (0..1400).map(|number| (format!("larger/{number}"), 22_200));
+    for part in larger.collect::<Vec<_>>().chunks(50) {
+        put_all(&mut clients, part).await;
+    }
+    assert!(file_size(&mut clients).await < 40_265_318);
+    assert_eq!(alarms(&mut clients).await, []);
 }
 
 #[tokio::test]
