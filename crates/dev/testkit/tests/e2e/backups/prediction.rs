@@ -61,6 +61,8 @@ fn replace_dir(from: &Path, to: &Path) {
 fn reset(server: &mut Server, damage: Option<Damage>) {
     server.kill();
     replace_dir(&server.home().join("new"), server.data_dir());
+    // An earlier case may have kept a copy.
+    let _ = fs::remove_dir_all(server.data_dir().with_extension("before-recovery"));
     let member = server.data_dir().join("member");
     let old = server.home().join("old/member");
     let log = member.join("wal");
@@ -194,11 +196,24 @@ fn assert_recovered(servers: &[Server], plan: &Value) {
     assert!(value == "k\nnew\n" || (plan["method"] != "restart" && plan["discarded_entries"] != 0));
 }
 
+/// Runs the commands of `plan` that come before the member's start.
+fn prepare_files(plan: &Value) {
+    let steps = plan["steps"].as_array().unwrap();
+    let commands = steps
+        .iter()
+        .flat_map(|step| step["commands"].as_array().unwrap());
+    let commands = commands.map(|command| command.as_str().unwrap());
+    for command in commands.take_while(|command| !command.starts_with("etcd ")) {
+        Etcdctl::offline("sh").run(["-c", command]).ok();
+    }
+}
+
 /// Recovers on the directory that `plan` has chosen, with the flag or with `--apply`.
 fn recover_alone(servers: &mut [Server], plan: &Value, prefers_flag: bool) {
     let is_home = |server: &Server| server.data_dir().to_str() == plan["data_dir"].as_str();
     let home = servers.iter().position(is_home).unwrap();
     if prefers_flag && plan["method"] == "force-new-cluster" {
+        prepare_files(plan);
         servers[home].add_arg("--force-new-cluster");
     } else {
         recover(servers, &["--apply", &format!("--name=m{}", home + 1)]);

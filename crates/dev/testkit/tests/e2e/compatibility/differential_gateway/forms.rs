@@ -356,27 +356,28 @@ pub fn noise(seed: u64, count: usize) -> Vec<Step> {
         .map(|(route, _)| *route)
         .filter(|route| !EXCLUDED_ROUTES.contains(route))
         .collect();
-    (0..count)
-        .map(|_| {
-            let route = rng.pick(&routes).to_owned();
-            let body = match rng.below(3) {
-                0 => (0..rng.below(40)).map(|_| rng.bits() as u8).collect(),
-                1 => {
-                    let tokens: Vec<&str> = (0..rng.below(12)).map(|_| rng.pick(&TOKENS)).collect();
-                    tokens.concat().into_bytes()
+    // A new store accepts a compaction to revision 0, whose hash etcd then returns for the latest revision.
+    let compaction = Step::post("kv/compaction", r#"{"revision":1}"#);
+    let noise = (0..count).map(|_| {
+        let route = rng.pick(&routes).to_owned();
+        let body = match rng.below(3) {
+            0 => (0..rng.below(40)).map(|_| rng.bits() as u8).collect(),
+            1 => {
+                let tokens: Vec<&str> = (0..rng.below(12)).map(|_| rng.pick(&TOKENS)).collect();
+                tokens.concat().into_bytes()
+            }
+            _ => {
+                let mut body = object(&mut rng, TXN, 0).into_bytes();
+                for _ in 0..=rng.below(3) {
+                    let at = rng.below(body.len());
+                    body[at] = rng.bits() as u8;
                 }
-                _ => {
-                    let mut body = object(&mut rng, TXN, 0).into_bytes();
-                    for _ in 0..=rng.below(3) {
-                        let at = rng.below(body.len());
-                        body[at] = rng.bits() as u8;
-                    }
-                    body
-                }
-            };
-            Step::post(&route, body)
-        })
-        .collect()
+                body
+            }
+        };
+        Step::post(&route, body)
+    });
+    std::iter::once(compaction).chain(noise).collect()
 }
 
 type Fields = &'static [(&'static str, Value)];
