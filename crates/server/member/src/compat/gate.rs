@@ -57,6 +57,8 @@ pub(crate) async fn check_before_proposing(
     // This member may not have applied a change that the client already knows of.
     member.linearizable().await?;
     let info = member.identify(caller).await?;
+    // etcd checks the size before it proposes, and everything else when it applies.
+    member.log.check_size(op)?;
     check_now(member, &info, op)?;
     Ok(info)
 }

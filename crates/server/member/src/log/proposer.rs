@@ -54,6 +54,16 @@ impl Drop for Withdrawal<'_> {
     }
 }
 
+/// Returns the encoded length of a request that changes keys, and 0 for any other.
+fn payload_len(op: &Op) -> usize {
+    match op {
+        Op::Put(put) => put.encoded_len(),
+        Op::DeleteRange(delete) => delete.encoded_len(),
+        Op::Txn(txn) => txn.encoded_len(),
+        _ => 0,
+    }
+}
+
 const fn is_timeout(outcome: &Outcome) -> bool {
     matches!(
         outcome,
@@ -91,13 +101,15 @@ impl Log {
             Err(Error::TooManyRequests) => {}
             result => return result,
         }
-        let bytes = match op {
-            Op::Put(put) => put.encoded_len(),
-            Op::DeleteRange(delete) => delete.encoded_len(),
-            Op::Txn(txn) => txn.encoded_len(),
-            _ => 0,
-        };
-        Box::pin(overload::retry(&*self.runtime, bytes, check)).await
+        Box::pin(overload::retry(&*self.runtime, payload_len(op), check)).await
+    }
+
+    /// Rejects a request whose keys and values alone exceed the limit that [`Self::propose`] enforces.
+    pub fn check_size(&self, op: &Op) -> Result<(), Error> {
+        if payload_len(op) > self.limits.max_request_bytes {
+            return Err(Error::RequestTooLarge);
+        }
+        Ok(())
     }
 
     /// Rejects a request if the member stops, or if too many entries wait to be applied.

@@ -13,7 +13,7 @@ use pb::request_op::Request as RequestOp;
 use primitives::Rng;
 use testkit::grpc::Clients;
 use testkit::inject::links::Cut;
-use testkit::interop::Version;
+use testkit::interop::{self, Version};
 use testkit::{Cluster, need, own};
 use tonic::{Code, Status};
 
@@ -489,4 +489,31 @@ async fn a_transaction_with_a_denied_empty_range_stays_out_of_the_log() {
     }
     // The members may propose a few entries of their own.
     assert!(last_index().await < before + 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_transaction_that_is_too_large_is_reported_as_too_large() {
+    for old in [own::etcd(), need!(interop::etcd(Version::V37))] {
+        let migration = Migration {
+            old,
+            minor: Version::V37.minor(),
+        };
+        let cluster = start(&migration);
+        enable_auth(&migration, &cluster).await;
+        let mut ann = session(&cluster, OLD, "ann").await;
+        let empty_range = pb::DeleteRangeRequest {
+            range_end: "a".into(),
+            ..client::delete("x")
+        };
+        let ops = [
+            RequestOp::RequestDeleteRange(empty_range),
+            RequestOp::RequestPut(client::put("denied", vec![0; 1_600_000])),
+        ];
+        let txn = pb::TxnRequest {
+            success: ops.map(op).into(),
+            ..Default::default()
+        };
+        let error = ann.kv.txn(txn).await.unwrap_err();
+        assert_eq!(error.message(), "etcdserver: request is too large");
+    }
 }
