@@ -10,8 +10,8 @@ use crate::format::{
 };
 use crate::freelist::{Freelist, Span};
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId};
-use crate::page::Location;
-use crate::split::{Part, Splitter};
+use crate::page::{Location, Page};
+use crate::split::{Parts, Splitter};
 
 /// The part of a node that becomes one page.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +55,7 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
         let fill = changes.buckets[id].fill_percent.clamp(0.1, 1.0);
         let mut merger = Merger {
             changes,
+            page_size,
             underfull_bytes: (page_size as f64 * fill) as usize / 2,
         };
         merger.rebalance(root, 0)?;
@@ -81,6 +82,7 @@ pub(crate) fn rebalance(changes: &mut Changes, page_size: usize) -> Result<(), E
 
 struct Merger<'t> {
     changes: &'t mut Changes,
+    page_size: usize,
     /// The size up to which a node is underfull. As in Go's bbolt, that is half of its fill target.
     underfull_bytes: usize,
 }
@@ -98,12 +100,17 @@ impl Merger<'_> {
         let entries = std::mem::take(self.changes.nodes.branch_mut(node)?);
         let before = entries.len();
         let mut kept: Vec<BranchEntry> = Vec::with_capacity(before);
-        for entry in entries {
+        let mut follows_a_gap = false;
+        for mut entry in entries {
             if let Child::Node(child) = entry.child {
                 self.rebalance(child, depth + 1)?;
                 if self.changes.nodes.get(child).len() == 0 {
+                    follows_a_gap = true;
                     continue;
                 }
+            }
+            if std::mem::take(&mut follows_a_gap) {
+                entry = self.close_gap(&mut kept, entry, depth)?;
             }
             self.append(&mut kept, entry, depth)?;
         }
@@ -112,6 +119,49 @@ impl Merger<'_> {
         node.entries = Entries::Branch(kept);
         node.shrunk |= shrunk;
         Ok(())
+    }
+
+    /// Merges the leaves on both sides of a removed one, if they fit into one page. The removal of a
+    /// leaf with one element shrinks no other leaf, so small ones would otherwise keep a page each.
+    /// Returns the entry that is to be appended to `children` in place of `next`.
+    fn close_gap(
+        &mut self,
+        children: &mut Vec<BranchEntry>,
+        next: BranchEntry,
+        depth: usize,
+    ) -> Result<BranchEntry, Error> {
+        let Some(mut previous) = children.last().copied() else {
+            return Ok(next);
+        };
+        let Some(left) = self.size_of_short_leaf(previous.child)? else {
+            return Ok(next);
+        };
+        let right = self.size_of_short_leaf(next.child)?;
+        if right.is_none_or(|right| left + right - PAGE_HEADER_LEN > self.page_size) {
+            return Ok(next);
+        }
+        children.pop();
+        previous.child = Child::Node(self.merge(previous.child, next.child, depth + 1)?);
+        Ok(previous)
+    }
+
+    /// Returns the size of a child in bytes, if it is a leaf of one page.
+    fn size_of_short_leaf(&self, child: Child) -> Result<Option<usize>, Error> {
+        let size = match child {
+            Child::Node(node) => {
+                let node = self.changes.nodes.get(node);
+                node.is_leaf()
+                    .then(|| size_of(&node.entries, self.page_size))
+            }
+            Child::Page(id) => {
+                let space = self.changes.space();
+                space.request(id, 1);
+                let page = space.page(id)?;
+                let is_short_leaf = page.is_leaf() && page.len() == self.page_size;
+                is_short_leaf.then(|| used_bytes(&page)).transpose()?
+            }
+        };
+        Ok(size.filter(|size| *size <= self.page_size))
     }
 
     /// Returns whether a child should be merged with a sibling.
@@ -187,6 +237,16 @@ impl Merger<'_> {
             }
         }
     }
+}
+
+/// Returns the bytes that a leaf uses of its pages.
+fn used_bytes(leaf: &Page<'_>) -> Result<usize, Error> {
+    let mut bytes = PAGE_HEADER_LEN;
+    for index in 0..leaf.count() {
+        let element = leaf.element(index)?;
+        bytes += ELEMENT_LEN + element.key.len() + element.value.len();
+    }
+    Ok(bytes)
 }
 
 fn check_depth(depth: usize) -> Result<(), Error> {
@@ -354,7 +414,10 @@ impl Spiller<'_, '_> {
         let whole = self.changes.nodes.get(node);
         let mut parts = Vec::new();
         let mut start = 0;
-        for (end, size) in split(whole, self.page_size, fill) {
+        let mut remaining = split(whole, self.page_size, fill);
+        while let Some((end, size)) =
+            remaining.next_part(fill, self.allocator.freelist.longest_run())
+        {
             let (location, key_len) = first_key(&whole.entries, start);
             let span = self
                 .allocator
@@ -392,33 +455,29 @@ fn first_key(entries: &Entries, start: usize) -> (Location, u32) {
     }
 }
 
-fn split(node: &Node, page_size: usize, fill: f64) -> Vec<Part> {
+fn split(node: &Node, page_size: usize, fill: f64) -> Parts {
     match &node.entries {
-        Entries::Leaf(entries) if node.shrunk => split_shrunk_leaf(entries, page_size, fill),
-        Entries::Leaf(entries) => leaf_splitter(entries, page_size).grown_leaf(fill),
+        Entries::Leaf(entries) if node.shrunk => split_shrunk_leaf(entries, page_size),
+        Entries::Leaf(entries) => Parts::new(Vec::new(), Some(leaf_splitter(entries, page_size))),
         Entries::Branch(entries) => {
             let sizes = entries.iter().map(|it| ELEMENT_LEN + it.key_len as usize);
-            Splitter::new(sizes, page_size).branch(fill)
+            Parts::new(Splitter::new(sizes, page_size).branch(fill), None)
         }
     }
 }
 
 /// Splits the elements that the transaction has appended separately, so that the bounds of
 /// [`crate::growth`] hold for them, whatever it has deleted before them.
-fn split_shrunk_leaf(entries: &[LeafEntry], page_size: usize, fill: f64) -> Vec<Part> {
+fn split_shrunk_leaf(entries: &[LeafEntry], page_size: usize) -> Parts {
     let whole = leaf_splitter(entries, page_size);
     let is_new = |entry: &&LeafEntry| entry.location.chunk != 0;
     let kept = entries.len() - entries.iter().rev().take_while(is_new).count();
     if kept == 0 || whole.fits_a_page() {
-        return whole.grown_leaf(fill);
+        return Parts::new(Vec::new(), Some(whole));
     }
     let (old, appended) = entries.split_at(kept);
-    let mut parts = leaf_splitter(old, page_size).shrunk_leaf();
-    if !appended.is_empty() {
-        let more = leaf_splitter(appended, page_size).grown_leaf(fill);
-        parts.extend(more.into_iter().map(|(end, bytes)| (kept + end, bytes)));
-    }
-    parts
+    let appended = (!appended.is_empty()).then(|| leaf_splitter(appended, page_size));
+    Parts::new(leaf_splitter(old, page_size).shrunk_leaf(), appended)
 }
 
 fn leaf_splitter(entries: &[LeafEntry], page_size: usize) -> Splitter {

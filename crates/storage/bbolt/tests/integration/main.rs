@@ -11,6 +11,7 @@ mod costs;
 mod crash;
 mod diagnosis;
 mod growth;
+mod holes;
 mod hostile;
 mod model;
 mod scattered;

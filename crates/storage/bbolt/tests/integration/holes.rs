@@ -1,0 +1,79 @@
+//! Free runs that are one value long, as in the files of release 0.1.1.
+
+use bbolt::{BucketMut, Db, Options};
+use tempfile::TempDir;
+
+use crate::support::{assert_valid, open};
+
+const HOLES: u32 = 200;
+const LARGE: [u8; 15_000] = [7; 15_000];
+const SMALL: [u8; 200] = [7; 200];
+
+fn commit(db: &Db, change: impl FnOnce(&mut BucketMut<'_>)) {
+    let mut tx = db.write().unwrap();
+    let mut bucket = tx.create_bucket_if_missing(b"key").unwrap();
+    bucket.set_fill_percent(0.9);
+    change(&mut bucket);
+    tx.commit().unwrap();
+    assert_valid(&db.read().unwrap());
+}
+
+fn append<'a>(db: &Db, first: u32, values: impl Iterator<Item = &'a [u8]>) {
+    commit(db, |bucket| {
+        for (number, value) in (first..).zip(values) {
+            bucket.put(&number.to_be_bytes(), value).unwrap();
+        }
+    });
+}
+
+fn delete(db: &Db, numbers: impl Iterator<Item = u32>) {
+    commit(db, |bucket| {
+        for number in numbers {
+            assert!(bucket.delete(&number.to_be_bytes()).unwrap());
+        }
+    });
+}
+
+/// Returns a file in which every second leaf of four pages is deleted. Its keys are below `4 * HOLES`.
+fn with_holes(dir: &TempDir) -> Db {
+    let options = Options {
+        page_size: 4096,
+        no_sync: true,
+        no_freelist_sync: true,
+        ..Options::default()
+    };
+    let db = open(&dir.path().join("db"), options);
+    append(&db, 0, (0..4 * HOLES).map(|_| &LARGE[..7_500]));
+    delete(&db, (0..4 * HOLES).filter(|number| number % 4 < 2));
+    db
+}
+
+fn leaf_bytes(db: &Db) -> u64 {
+    let tx = db.read().unwrap();
+    let stats = tx.bucket(b"key").unwrap().unwrap().stats().unwrap();
+    stats.leaf_allocated
+}
+
+#[test]
+fn large_values_fill_holes_that_are_too_short_for_a_pair() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = with_holes(&dir);
+    let before = db.size();
+    append(&db, 4 * HOLES, (0..HOLES - 10).map(|_| &LARGE[..]));
+    assert!(db.size() <= before + before / 100, "{}", db.size());
+}
+
+#[test]
+fn small_leaves_are_merged_when_the_lone_values_between_them_go() {
+    const JOBS: u32 = 60;
+    let dir = tempfile::tempdir().unwrap();
+    let db = with_holes(&dir);
+    let before = leaf_bytes(&db);
+    let job: [&[u8]; 4] = [&SMALL, &SMALL, &LARGE, &LARGE];
+    append(&db, 4 * HOLES, (0..JOBS).flat_map(|_| job));
+    for large in [2, 3] {
+        delete(&db, (HOLES..HOLES + JOBS).map(|job| 4 * job + large));
+    }
+    let added = leaf_bytes(&db) - before;
+    assert!(added < u64::from(JOBS) * 1024, "{added} bytes");
+}
