@@ -213,6 +213,8 @@ impl Request {
                 response.raft_applied_index = response.raft_applied_index.min(1);
                 response.db_size = response.db_size.min(1);
                 response.db_size_in_use = response.db_size_in_use.min(1);
+                // etcd lists its alarms in a random order.
+                response.errors.sort();
                 RenderedResponse::of(&response)
             }
             Self::Alarms(alarm) => {
@@ -222,6 +224,7 @@ impl Request {
                     alarm: *alarm,
                 };
                 let mut response = maintenance.alarm(request).await?.into_inner();
+                response.alarms.sort_by_key(|it| (it.alarm, it.member_id));
                 normalize::header(&mut response.header);
                 RenderedResponse::of(&response)
             }
