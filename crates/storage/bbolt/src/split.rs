@@ -147,7 +147,7 @@ impl Splitter {
         // One element less avoids a last leaf with a single one.
         let one_page = [full_page.saturating_sub(1), full_page];
         let few = start + 2..=self.count().min(start + MAX_UNSPLIT_ELEMENTS);
-        // The deletion of a lone element would drop its leaf, and merge nothing.
+        // As in Go's bbolt, every leaf that results from a merge has at least two elements.
         few.chain(one_page).filter(move |end| *end > start + 1)
     }
 }
