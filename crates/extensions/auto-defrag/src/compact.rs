@@ -20,9 +20,6 @@ use crate::{AutoDefrag, SpaceReport, is_safely_below};
 const SAMPLES_PER_RETENTION: u32 = 20;
 /// A short retention does not make the checks more frequent than this, because they scan the index.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A member that uses less than this share of its quota surely needs only a defragmentation. Just
-/// below the share at which the alarm is disarmed, the copy's own free pages can be too much.
-const ROOMY_SHARE_OF_QUOTA: f64 = 0.85;
 /// What a record takes in a page besides its own bytes: the revision and the element header.
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 33;
 /// How long a compaction waits for the backup. The cluster is read-only meanwhile.
@@ -176,9 +173,8 @@ impl NoSpaceCompaction {
         let members: Vec<_> = self.space.member.membership().members().cloned().collect();
         let reports = join_all(members.iter().map(|member| self.space.space_of(member))).await;
         let is_full = |report: &SpaceReport| {
-            let is_roomy = (report.in_use as f64) < report.quota as f64 * ROOMY_SHARE_OF_QUOTA;
-            let may_shrink = is_safely_below(report.in_use, report.quota)
-                && (is_roomy || report.is_due || report.has_turn);
+            // A copy has free pages of its own, so only the attempt shows that it is small enough.
+            let may_shrink = is_safely_below(report.in_use, report.quota) && !report.is_rewritten;
             !is_safely_below(report.size, report.quota) && !may_shrink
         };
         reports.into_iter().flatten().filter(is_full).collect()

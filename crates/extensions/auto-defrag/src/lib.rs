@@ -146,6 +146,8 @@ impl AutoDefrag {
             id: self.member.id,
             // Read this first: a compaction that has finished is then reflected in `is_due`.
             compacted: self.storage.store.finished_compaction(),
+            // Read this before the size, which is then that of the copy.
+            is_rewritten: self.is_rewritten(),
             size: self.storage.file.size(),
             in_use: self.storage.file.size_in_use(),
             quota: self.storage.quota.bytes(),
@@ -181,8 +183,7 @@ impl AutoDefrag {
         let needed = self.needed_bytes();
         // Where live and old records alternate, a compaction thins the pages out but frees none.
         let may_be_sparse = self.policy.nospace_retention.is_some() && self.do_records_fit();
-        let state = self.state();
-        if state.backoff_until.is_some_and(|until| now < until) {
+        if self.state().backoff_until.is_some_and(|until| now < until) {
             return false;
         }
         // No write succeeds during the alarm, so the old peak says nothing about future use.
@@ -190,12 +191,18 @@ impl AutoDefrag {
         let clears_alarm = self.member.has_no_space()
             && !is_safely_below(size, quota)
             && (may_be_sparse || is_safely_below(self.storage.file.size_in_use(), quota));
-        // A second rewrite gains nothing unless a compaction has freed pages, or the file has grown.
-        let is_unchanged = state.last_rewrite.is_some_and(|(compactions, rewritten)| {
+        (clears_alarm || self.policy.is_oversized(size, needed)) && !self.is_rewritten()
+    }
+
+    /// Returns whether a second rewrite would gain nothing, because no compaction has freed pages
+    /// since the last one, and the file has hardly grown.
+    fn is_rewritten(&self) -> bool {
+        let size = self.storage.file.size();
+        let state = self.state();
+        state.last_rewrite.is_some_and(|(compactions, rewritten)| {
             compactions == state.peaks.compactions()
                 && size < rewritten.saturating_add(self.policy.min_gain_bytes)
-        });
-        (clears_alarm || self.policy.is_oversized(size, needed)) && !is_unchanged
+        })
     }
 
     /// Returns whether the records would leave room below the quota if their pages were full.

@@ -52,6 +52,9 @@ pub struct SpaceReport {
     /// Whether the member has claimed the turn, or defragments at a client's request.
     #[prost(bool, tag = "10")]
     pub has_turn: bool,
+    /// Whether the member has defragmented by itself, and would gain nothing by doing so again.
+    #[prost(bool, tag = "11")]
+    pub is_rewritten: bool,
 }
 
 impl AutoDefrag {

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use api::etcdserverpb as pb;
 use testkit::grpc::Clients;
 use testkit::inject::tmpfs::Tmpfs;
 use testkit::{Cluster, Server, Version, interop, need, own, wait};
@@ -312,6 +313,33 @@ async fn history_is_compacted_only_once_that_ends_the_alarm() {
     wait_until_disarmed(&server);
     clients.get("kept", first).await.unwrap_err();
     assert_eq!(etcdctl.ok(&["get", "kept"]), "kept\nnew\n");
+}
+
+/// Thirteen values take 82% of the quota, but their copy also has a free leaf of 2 MB.
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_compacted_if_the_free_pages_of_the_copy_keep_the_alarm() {
+    let server = Server::builder(own::etcd())
+        .args(&FLAGS)
+        .arg("--quota-backend-bytes=16000000")
+        .arg("--auto-compact-on-nospace=200ms")
+        .start()
+        .unwrap();
+    let mut clients = Clients::new(&server.url());
+    let value = "x".repeat(1_000_000);
+    for _ in 0..13 {
+        clients.put("busy", &value).await.unwrap();
+    }
+    clients.flush_to_disk().await.unwrap();
+    server.etcdctl(own::etcdctl()).ok(&["defrag"]);
+    assert!(size(&server) > 14_400_000, "the copy is small enough");
+    let alarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate as i32,
+        member_id: 1,
+        alarm: pb::AlarmType::Nospace as i32,
+    };
+    clients.maintenance.alarm(alarm).await.unwrap();
+    wait_until_disarmed(&server);
+    assert!(logged_at(&server, FINISHED) < logged_at(&server, COMPACTED));
 }
 
 #[tokio::test(flavor = "multi_thread")]
