@@ -23,9 +23,6 @@ use crate::{Error, Revision, Store};
 
 /// Number of indexed records whose leaves are looked up together. WAL syncs queue behind these reads.
 const RECORDS_PER_LOOKUP: usize = 256;
-/// How many times longer than the previous one the next part of a split batch may be. Planning all
-/// remaining deletions for each part would take quadratic time.
-const MAX_PART_GROWTH: usize = 4;
 
 /// The result of a compaction that has finished.
 #[derive(Clone, Copy, Debug)]
@@ -273,14 +270,14 @@ impl Deleter<'_> {
         let keys = std::mem::take(&mut self.keys);
         self.deleted += keys.len();
         let mut rest = keys.into_iter();
-        let mut wanted = rest.len();
+        let mut count = rest.len();
         loop {
             if !self.store.pins.wait_for_scan_views(&self.store.compaction) {
                 return Ok(false);
             }
             let began = now();
             let _no_rewrite = self.wait_for_defragmentation();
-            let count = self.fitting_part(&rest.as_slice()[..wanted]).len();
+            count = self.fitting_count(rest.as_slice(), count);
             let is_last = count == rest.len();
             self.commit_part(rest.by_ref().take(count), complete && is_last)?;
             if let Some(observer) = &self.store.config.observer {
@@ -292,7 +289,6 @@ impl Deleter<'_> {
             if !self.store.compaction.pause(Duration::ZERO) {
                 return Ok(false);
             }
-            wanted = rest.len().min(MAX_PART_GROWTH * count);
         }
     }
 
@@ -305,23 +301,30 @@ impl Deleter<'_> {
         })
     }
 
-    /// Returns as many of the first `keys` as the quota lets one commit delete, but at least one.
-    fn fitting_part<'k>(&self, mut keys: &'k [Bytes]) -> &'k [Bytes] {
+    /// Returns how many of the first `keys` the quota lets one commit delete, but at least one. The
+    /// search begins at `guess`.
+    fn fitting_count(&self, keys: &[Bytes], guess: usize) -> usize {
         let Some(usage) = self.store.usage(&self.backend) else {
-            return keys;
+            return keys.len();
         };
         // After an error, the commit meets the same damage and reports it.
-        while let Ok(demand) = self.backend.demand_of_deletions(keys) {
-            match usage.size_batch(demand, keys.len()) {
-                BatchDecision::Commit => break,
-                BatchDecision::ReleaseViews => {
-                    self.store.release_all_views();
-                    break;
-                }
-                BatchDecision::Split => keys = &keys[..keys.len() * 2 / 3],
+        let demand = |count: usize| self.backend.demand_of_deletions(&keys[..count]).ok();
+        let Some(first) = demand(keys.len().min(1)) else {
+            return keys.len();
+        };
+        let mut chosen = usage.size_batch(first, first);
+        let count = largest_accepted(keys.len(), guess, |count| {
+            let decision = demand(count).map(|demand| usage.size_batch(demand, first));
+            let fits = decision != Some(BatchDecision::Split);
+            if fits {
+                chosen = decision.unwrap_or(BatchDecision::Commit);
             }
+            fits
+        });
+        if chosen == BatchDecision::ReleaseViews {
+            self.store.release_all_views();
         }
-        keys
+        count
     }
 
     fn commit_part(&self, keys: impl Iterator<Item = Bytes>, complete: bool) -> Result<(), Error> {
@@ -351,5 +354,45 @@ impl Deleter<'_> {
         failpoint::pass!(compactAfterCommitBatch);
         failpoint::pass!(compactAfterSetFinishedCompact, if complete);
         Ok(())
+    }
+}
+
+/// Returns the largest count up to `max` that `accepts` takes, or else one. That is also the last one
+/// that it took. The search doubles `guess` and then bisects, because planning all remaining deletions
+/// for each part of a batch would take quadratic time.
+fn largest_accepted(max: usize, guess: usize, mut accepts: impl FnMut(usize) -> bool) -> usize {
+    let mut accepted = max.min(1);
+    let mut refused = max + 1;
+    let mut next = guess;
+    while refused - accepted > 1 {
+        let count = next.clamp(accepted + 1, refused - 1);
+        if accepts(count) {
+            accepted = count;
+        } else {
+            refused = count;
+        }
+        next = if refused > max {
+            2 * accepted
+        } else {
+            accepted.midpoint(refused)
+        };
+    }
+    accepted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_finds_the_longest_part_from_any_guess() {
+        for max in 0..40 {
+            for guess in 0..50 {
+                for limit in 0..50 {
+                    let found = largest_accepted(max, guess, |count| count <= limit);
+                    assert_eq!(found, limit.max(1).min(max), "{max}, {guess}, {limit}");
+                }
+            }
+        }
     }
 }

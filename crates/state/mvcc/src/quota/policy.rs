@@ -149,7 +149,10 @@ impl Usage {
 
     /// Decides on a batch that allocates `demand` before it frees anything. It may take a step, or
     /// else half of the room that writes must leave.
-    pub fn size_batch(&self, demand: Demand, deletions: usize) -> BatchDecision {
+    ///
+    /// Its `first` deletion alone can need more, because it rewrites large neighbours. The batch is
+    /// then not split for their sake, or each of its deletions would rewrite them again.
+    pub fn size_batch(&self, demand: Demand, first: Demand) -> BatchDecision {
         let file = &self.file;
         let share_above = |taken| self.step().max(self.quota.saturating_sub(taken) / 2);
         let max_growth = share_above(file.size.midpoint(self.quota));
@@ -158,7 +161,8 @@ impl Usage {
         let growth = file.room.growth(demand);
         let allocated = demand.pages * file.room.page_size;
         let is_too_large = growth > max_growth || allocated > max_allocated;
-        if is_too_large && deletions > 1 {
+        let unavoidable = first.pages * file.room.page_size;
+        if is_too_large && allocated > unavoidable + RESERVED_FREE_BYTES {
             return BatchDecision::Split;
         }
         let headroom = self.ceiling(self.baseline().size).saturating_sub(file.size);

@@ -121,12 +121,17 @@ fn decisions_follow_the_table() {
         pages: 4 * PAGES_PER_MIB,
         longest: PAGES_PER_MIB,
     };
+    let one_leaf = Demand {
+        nodes: 1,
+        pages: PAGES_PER_MIB,
+        ..batch
+    };
     let nothing = Additions::default();
     for (row, (mut usage, admission, pace, decision)) in table.into_iter().enumerate() {
         assert_eq!(usage.admit(MIB), admission, "row {row}");
         assert_eq!(usage.pace(nothing, records(1)), pace, "row {row}");
-        assert_eq!(usage.size_batch(batch, 4), decision, "row {row}");
-        assert_ne!(usage.size_batch(batch, 1), Split, "row {row}");
+        assert_eq!(usage.size_batch(batch, one_leaf), decision, "row {row}");
+        assert_ne!(usage.size_batch(batch, batch), Split, "row {row}");
         // Deletions always pass.
         assert_eq!(usage.admit(0), Appends, "row {row}");
         assert_eq!(usage.pace(nothing, nothing), GO, "row {row}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request};
 use primitives::Rng;
 use testkit::grpc::Clients;
-use testkit::{Builder, Cluster, Server, own};
+use testkit::{Builder, Cluster, Server, own, scrape};
 
 use super::corruption::eventually;
 use super::leadership::renew;
@@ -93,6 +93,28 @@ async fn compactions_of_any_mixture_stay_within_the_quota() {
     for seed in 0..if is_long { 60 } else { 3 } {
         compact_mixture(seed).await;
     }
+}
+
+/// One deletion already rewrites more than a commit may, so a smaller batch would gain nothing.
+#[tokio::test]
+async fn small_deletions_between_large_values_share_their_commits() {
+    const GAPS: u64 = 8;
+    let (mut server, mut clients) = start(&[]);
+    let small: Vec<_> = (0..100).map(|at| (format!("hot/{at}"), 10)).collect();
+    let mut revision = 0;
+    for gap in 0..GAPS {
+        put_all(&mut clients, &[(format!("live/{gap}"), 1_400_000)]).await;
+        for _ in 0..5 {
+            revision = put_all(&mut clients, &small).await;
+        }
+    }
+    let quota = file_size(&mut clients).await;
+    let mut clients = restart_with_quota(&mut server, quota);
+    clients.compact(revision, true).await.unwrap();
+    let name = "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds";
+    let count = (format!("{name}_count"), scrape::Labels::new());
+    let commits = scrape::scrape(&server.endpoint())[name].samples[&count] as u64;
+    assert!((1..=5 * GAPS).contains(&commits), "{commits} commits");
 }
 
 /// Removes the keys below `folder` from the file, and returns their number.
