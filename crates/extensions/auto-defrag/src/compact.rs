@@ -180,8 +180,8 @@ impl NoSpaceCompaction {
         reports.into_iter().flatten().filter(is_full).collect()
     }
 
-    /// Fails unless a compaction at `revision` would let the alarm be disarmed. This assumes that a
-    /// database shrinks in proportion to its records.
+    /// Fails if a compaction at `revision` cannot let the alarm be disarmed. In doubt it succeeds,
+    /// because the cluster is read-only until then.
     async fn check_gain(&self, revision: i64, full: &[SpaceReport]) -> Result<(), String> {
         let store = Arc::clone(&self.space.storage.store);
         let scan = move || store.browser().usage_around_compaction(revision);
@@ -191,11 +191,19 @@ impl NoSpaceCompaction {
             .runtime
             .blocking("compact-gain", scan)
             .await;
-        let [before, after] = usages
-            .map_err(|error| error.to_string())?
-            .map(|usage| (usage.bytes + usage.records * RECORD_OVERHEAD_BYTES).max(1) as f64);
+        let usages = usages.map_err(|error| error.to_string())?;
+        let obsolete = usages[0].records.saturating_sub(usages[1].records);
+        let [before, after] = usages.map(|it| it.bytes + it.records * RECORD_OVERHEAD_BYTES);
+        let file = &self.space.storage.file;
+        let max_gain = file.max_space_of(obsolete, before.saturating_sub(after));
         for report in full {
-            let left = (report.in_use as f64 * after / before) as u64;
+            // If all records fit, the member defragments anyway, and is checked again afterwards.
+            // Otherwise its pages may be sparse, so their number proves nothing.
+            let left = if is_safely_below(before, report.quota) {
+                report.in_use.saturating_sub(max_gain).max(after)
+            } else {
+                after
+            };
             if after >= before || !is_safely_below(left, report.quota) {
                 let left = human_bytes(left);
                 let quota = human_bytes(report.quota as u64);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use go_compat::{GoDuration, human_bytes};
 
 use super::turn::{Obstacle, Turn};
-use crate::AutoDefrag;
+use crate::{AutoDefrag, Rewrite};
 
 /// Upper bound on the pauses within a turn and between two attempts to get it.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
@@ -142,12 +142,17 @@ impl AutoDefrag {
     fn record_success(&self, compactions: u64) {
         self.member.metrics.own.auto_defrags.inc();
         let size = self.storage.file.size();
+        let in_use = self.storage.file.size_in_use();
         tracing::info!(
             "current-db-size-bytes" = size,
             "current-db-size" = human_bytes(size),
             "finished automatic defragmentation"
         );
-        self.state().last_rewrite = Some((compactions, size));
+        self.state().last_rewrite = Some(Rewrite {
+            compactions,
+            size,
+            in_use,
+        });
     }
 
     fn back_off(&self, failures: u32, error: &str) {

@@ -91,11 +91,20 @@ struct State {
     turn: Turn,
     /// No attempt is made before this time, because the last one failed or found a long reader.
     backoff_until: Option<Instant>,
-    /// The number of compactions before the last automatic defragmentation, and the size after it.
-    last_rewrite: Option<(u64, u64)>,
+    last_rewrite: Option<Rewrite>,
     /// Whether a snapshot was installed since the last growth sample.
     is_replaced: bool,
     warning: Option<GrowthWarning>,
+}
+
+/// An automatic defragmentation that has finished.
+#[derive(Clone, Copy, Debug)]
+struct Rewrite {
+    /// The number of compactions before it.
+    compactions: u64,
+    /// The size of the file after it, and of the pages in use.
+    size: u64,
+    in_use: u64,
 }
 
 impl AutoDefrag {
@@ -194,14 +203,15 @@ impl AutoDefrag {
         (clears_alarm || self.policy.is_oversized(size, needed)) && !self.is_rewritten()
     }
 
-    /// Returns whether a second rewrite would gain nothing, because no compaction has freed pages
-    /// since the last one, and the file has hardly grown.
+    /// Returns whether a second rewrite would gain nothing. That holds until a compaction, until the
+    /// file grows, or until it loses other data such as leases.
     fn is_rewritten(&self) -> bool {
         let size = self.storage.file.size();
+        let in_use = self.storage.file.size_in_use();
         let state = self.state();
-        state.last_rewrite.is_some_and(|(compactions, rewritten)| {
-            compactions == state.peaks.compactions()
-                && size < rewritten.saturating_add(self.policy.min_gain_bytes)
+        state.last_rewrite.is_some_and(|last| {
+            let gain = size.saturating_sub(last.size) + last.in_use.saturating_sub(in_use);
+            last.compactions == state.peaks.compactions() && gain < self.policy.min_gain_bytes
         })
     }
 

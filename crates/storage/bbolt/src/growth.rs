@@ -48,6 +48,16 @@ impl Additions {
         }
     }
 
+    /// Returns `count` records of unknown sizes, which take `bytes` with their elements' headers.
+    pub fn records(count: u64, bytes: u64) -> Self {
+        Self {
+            records: count,
+            bytes,
+            largest: bytes,
+            scattered: 0,
+        }
+    }
+
     /// Returns one scattered change.
     pub fn scattered_change() -> Self {
         Self {
@@ -82,7 +92,7 @@ impl Additions {
     /// part in two such sums, so it accounts for less than three times its size. A longer leaf wastes
     /// less than a page, and has a record of half a page. In all, no record accounts for more waste
     /// than five times its size, or than two pages and a header.
-    fn leaf_pages(self, page_size: u64) -> u64 {
+    pub fn leaf_pages(self, page_size: u64) -> u64 {
         let header = PAGE_HEADER_LEN as u64;
         let waste = if header + 2 * self.largest <= page_size {
             2 * self.bytes

@@ -44,7 +44,7 @@ flags![
         "auto-compact-on-nospace",
         Kind::Duration,
         "0s",
-        "During a NOSPACE alarm, discard the history that is older than this, if that frees enough space. 0 disables it.\n\
+        "During a NOSPACE alarm, discard the history that is older than this, if that can free enough space. 0 disables it.\n\
          The leader's setting applies. Use it with --auto-defrag, which then disarms the alarm.",
     ),
     AUTO_DEFRAG = extension(

@@ -190,6 +190,12 @@ impl DatabaseFile {
         self.0.size()
     }
 
+    /// Returns a bound on the space that `count` records of `bytes` take in a defragmented file.
+    pub fn max_space_of(&self, count: u64, bytes: u64) -> u64 {
+        let page_size = self.0.usage().room.page_size;
+        backend::Additions::records(count, bytes).leaf_pages(page_size) * page_size
+    }
+
     /// Returns the size without the free pages.
     pub fn size_in_use(&self) -> u64 {
         self.0.size_in_use()

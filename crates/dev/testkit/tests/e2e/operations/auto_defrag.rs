@@ -315,31 +315,74 @@ async fn history_is_compacted_only_once_that_ends_the_alarm() {
     assert_eq!(etcdctl.ok(&["get", "kept"]), "kept\nnew\n");
 }
 
-/// Thirteen values take 82% of the quota, but their copy also has a free leaf of 2 MB.
-#[tokio::test(flavor = "multi_thread")]
-async fn history_is_compacted_if_the_free_pages_of_the_copy_keep_the_alarm() {
-    let server = Server::builder(own::etcd())
-        .args(&FLAGS)
-        .arg("--quota-backend-bytes=16000000")
-        .arg("--auto-compact-on-nospace=200ms")
-        .start()
-        .unwrap();
-    let mut clients = Clients::new(&server.url());
-    let value = "x".repeat(1_000_000);
-    for _ in 0..13 {
-        clients.put("busy", &value).await.unwrap();
-    }
-    clients.flush_to_disk().await.unwrap();
+/// Restarts the member with both flags and a quota of which its file takes `percent`, and raises the alarm.
+async fn run_full(server: &mut Server, percent: u64) -> Clients {
+    Clients::new(&server.url()).flush_to_disk().await.unwrap();
     server.etcdctl(own::etcdctl()).ok(&["defrag"]);
-    assert!(size(&server) > 14_400_000, "the copy is small enough");
+    let quota = format!("--quota-backend-bytes={}", size(server) * 100 / percent);
+    for flag in [FLAGS[0], FLAGS[1], &quota, "--auto-compact-on-nospace=1s"] {
+        server.add_arg(flag);
+    }
+    server.restart().unwrap();
+    let mut clients = Clients::new(&server.url());
     let alarm = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate as i32,
         member_id: 1,
         alarm: pb::AlarmType::Nospace as i32,
     };
     clients.maintenance.alarm(alarm).await.unwrap();
+    clients
+}
+
+/// Thirteen values take 82% of the quota, but their copy also has a free leaf of 2 MB.
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_compacted_if_the_free_pages_of_the_copy_keep_the_alarm() {
+    let mut server = Server::builder(own::etcd()).start().unwrap();
+    let mut clients = Clients::new(&server.url());
+    for _ in 0..13 {
+        clients.put("busy", &"x".repeat(1_000_000)).await.unwrap();
+    }
+    run_full(&mut server, 95).await;
     wait_until_disarmed(&server);
-    assert!(logged_at(&server, FINISHED) < logged_at(&server, COMPACTED));
+    server.wait_for_log(COMPACTED);
+}
+
+/// The old versions have a twelfth of the bytes, but take more than an eighth of the pages.
+#[tokio::test(flavor = "multi_thread")]
+async fn history_that_packs_worse_than_the_live_keys_is_compacted() {
+    let mut server = Server::builder(own::etcd()).start().unwrap();
+    assert!(fill(&server, "/live/", 30).await);
+    let mut clients = Clients::new(&server.url());
+    for _ in 0..130 {
+        clients.put("busy", &"x".repeat(2100)).await.unwrap();
+    }
+    run_full(&mut server, 100).await;
+    wait_until_disarmed(&server);
+    server.wait_for_log(COMPACTED);
+}
+
+/// Users, like leases, free their pages without a compaction.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_rewritten_again_after_other_data_is_deleted() {
+    let mut server = Server::builder(own::etcd()).start().unwrap();
+    assert!(fill(&server, "/live/", 30).await);
+    let mut clients = Clients::new(&server.url());
+    let names = || (0..100).map(|number| format!("{number}{}", "x".repeat(10_000)));
+    for name in names() {
+        let request = pb::AuthUserAddRequest {
+            name,
+            options: Some(api::authpb::UserAddOptions { no_password: true }),
+            ..Default::default()
+        };
+        clients.auth.user_add(request).await.unwrap();
+    }
+    let mut clients = run_full(&mut server, 100).await;
+    server.wait_for_log(FINISHED);
+    for name in names() {
+        let request = pb::AuthUserDeleteRequest { name };
+        clients.auth.user_delete(request).await.unwrap();
+    }
+    wait_until_disarmed(&server);
 }
 
 #[tokio::test(flavor = "multi_thread")]
