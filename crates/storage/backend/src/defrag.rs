@@ -310,11 +310,17 @@ impl Copier<'_> {
         if item.is_some_and(|(key, _)| *key == self.key[..]) {
             item = cursor.next()?;
         }
+        if let Some((key, _)) = item {
+            to.begin_leaf(key)?;
+        }
         let mut last = None;
+        let mut is_paired = true;
         while let Some((key, value)) = item {
-            if budget.is_exhausted() {
+            // Large values share their leaves in pairs, and the next step begins a new leaf.
+            if budget.is_exhausted() && is_paired {
                 break;
             }
+            is_paired = !is_paired;
             let value = value.ok_or(Error::Rewrite("nested buckets are not supported"))?;
             to.put(key, value)?;
             budget.consume(key.len() + value.len());
@@ -412,7 +418,7 @@ impl StepBudget {
     }
 
     fn consume(&mut self, bytes: usize) {
-        self.ops -= 1;
+        self.ops = self.ops.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 }

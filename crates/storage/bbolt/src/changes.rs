@@ -401,7 +401,7 @@ impl Changes {
     }
 
     /// Converts a bucket's root into an in-memory node.
-    fn materialize_root(&mut self, id: BucketId) -> Result<NodeId, Error> {
+    pub(crate) fn materialize_root(&mut self, id: BucketId) -> Result<NodeId, Error> {
         let node = match self.buckets[id].root {
             Root::Node(node) => return Ok(node),
             Root::Page(page) => self.materialize_page(page)?,

@@ -32,6 +32,7 @@ mod growth;
 mod inspect;
 mod leaves;
 mod lookups;
+mod new_leaf;
 mod nodes;
 mod open;
 mod options;

@@ -160,6 +160,12 @@ impl<'a> BucketMut<'a> {
         self.changes.put(self.id, key, value)
     }
 
+    /// Lets the keys from `key` on begin a new leaf, if they would otherwise be appended to a leaf of
+    /// several pages. That leaf is then not rewritten. This changes only the layout.
+    pub fn begin_leaf(&mut self, key: &[u8]) -> Result<(), Error> {
+        self.changes.begin_leaf(self.id, key)
+    }
+
     /// Deletes a key and returns whether it existed. Fails if the key names a nested bucket.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.changes.delete(self.id, key)

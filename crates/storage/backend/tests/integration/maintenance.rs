@@ -42,6 +42,25 @@ fn check_file(dir: &std::path::Path) {
 }
 
 #[test]
+fn defrag_leaves_no_holes_between_large_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backend, mut writer) = open(dir.path());
+    for index in 1..=40 {
+        let value = vec![index as u8; 300_000 + index as usize * 377_777 % 1_200_000];
+        writer.put(Bucket::Key, revision(index), Bytes::from(value));
+        writer.end_entry(at(index));
+    }
+    backend.flush().unwrap();
+    let before = content(&backend);
+    backend.defrag().unwrap();
+    let free = backend.size() - backend.size_in_use();
+    assert!(free < 300_000, "{free} bytes are free");
+    assert!(content(&backend) == before);
+    drop((writer, backend));
+    check_file(dir.path());
+}
+
+#[test]
 fn defrag_reclaims_space_of_deleted_records() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());

@@ -34,15 +34,19 @@ fn delete(db: &Db, numbers: impl Iterator<Item = u32>) {
     });
 }
 
-/// Returns a file in which every second leaf of four pages is deleted. Its keys are below `4 * HOLES`.
-fn with_holes(dir: &TempDir) -> Db {
+fn empty(dir: &TempDir) -> Db {
     let options = Options {
         page_size: 4096,
         no_sync: true,
         no_freelist_sync: true,
         ..Options::default()
     };
-    let db = open(&dir.path().join("db"), options);
+    open(&dir.path().join("db"), options)
+}
+
+/// Returns a file in which every second leaf of four pages is deleted. Its keys are below `4 * HOLES`.
+fn with_holes(dir: &TempDir) -> Db {
+    let db = empty(dir);
     append(&db, 0, (0..4 * HOLES).map(|_| &LARGE[..7_500]));
     delete(&db, (0..4 * HOLES).filter(|number| number % 4 < 2));
     db
@@ -52,6 +56,23 @@ fn leaf_bytes(db: &Db) -> u64 {
     let tx = db.read().unwrap();
     let stats = tx.bucket(b"key").unwrap().unwrap().stats().unwrap();
     stats.leaf_allocated
+}
+
+/// The first leaf is the root, and the later ones fill several branches.
+#[test]
+fn appends_that_begin_a_leaf_free_no_large_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = empty(&dir);
+    for number in 0..300_u32 {
+        let key = number.to_be_bytes();
+        commit(&db, |bucket| bucket.begin_leaf(&key).unwrap());
+        commit(&db, |bucket| {
+            bucket.begin_leaf(&key).unwrap();
+            bucket.put(&key, &vec![7; 60_000]).unwrap();
+        });
+        assert!(db.free_runs().iter().all(|runs| runs.pages < 15));
+    }
+    assert_eq!(leaf_bytes(&db), 300 * 15 * 4096);
 }
 
 #[test]

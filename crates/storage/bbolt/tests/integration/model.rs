@@ -11,6 +11,8 @@ use crate::support::{
 #[derive(Clone, Debug)]
 enum Op {
     Put(usize, Vec<u8>, Vec<u8>),
+    /// Begins a leaf at a key, and may put a value there.
+    BeginLeaf(usize, Vec<u8>, Option<Vec<u8>>),
     /// Many ascending keys with one prefix.
     Append(usize, u8, u16, u16),
     Delete(usize, Vec<u8>),
@@ -47,6 +49,7 @@ fn op() -> impl Strategy<Value = Op> {
     let path = 0usize..4;
     prop_oneof![
         12 => (path.clone(), key(), value()).prop_map(|(p, k, v)| Op::Put(p, k, v)),
+        4 => (path.clone(), key(), proptest::option::of(value())).prop_map(|(p, k, v)| Op::BeginLeaf(p, k, v)),
         4 => (path.clone(), 0u8..4, 1u16..200, 0u16..120).prop_map(|(p, x, n, l)| Op::Append(p, x, n, l)),
         6 => (path.clone(), key()).prop_map(|(p, k)| Op::Delete(p, k)),
         4 => (path.clone(), key(), key()).prop_map(|(p, a, b)| Op::DeleteRange(p, a, b)),
@@ -164,6 +167,7 @@ impl World {
 fn apply(tx: &mut bbolt::WriteTx, model: &mut Model, op: &Op) {
     let number = match op {
         Op::Put(p, ..)
+        | Op::BeginLeaf(p, ..)
         | Op::Append(p, ..)
         | Op::Delete(p, ..)
         | Op::DeleteRange(p, ..)
@@ -188,6 +192,12 @@ fn apply(tx: &mut bbolt::WriteTx, model: &mut Model, op: &Op) {
 fn change(bucket: &mut bbolt::BucketMut<'_>, model: &mut Model, op: &Op) {
     match op {
         Op::Put(_, key, value) => put(bucket, model, key, value),
+        Op::BeginLeaf(_, key, value) => {
+            bucket.begin_leaf(key).unwrap();
+            if let Some(value) = value {
+                put(bucket, model, key, value);
+            }
+        }
         Op::Append(_, prefix, count, len) => {
             for n in 0..*count {
                 let key = [b"ap".as_slice(), &[*prefix], &n.to_be_bytes()].concat();

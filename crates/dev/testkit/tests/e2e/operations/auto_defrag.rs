@@ -334,19 +334,6 @@ async fn run_full(server: &mut Server, percent: u64) -> Clients {
     clients
 }
 
-/// Thirteen values take 82% of the quota, but their copy also has a free leaf of 2 MB.
-#[tokio::test(flavor = "multi_thread")]
-async fn history_is_compacted_if_the_free_pages_of_the_copy_keep_the_alarm() {
-    let mut server = Server::builder(own::etcd()).start().unwrap();
-    let mut clients = Clients::new(&server.url());
-    for _ in 0..13 {
-        clients.put("busy", &"x".repeat(1_000_000)).await.unwrap();
-    }
-    run_full(&mut server, 95).await;
-    wait_until_disarmed(&server);
-    server.wait_for_log(COMPACTED);
-}
-
 /// The old versions have a twelfth of the bytes, but take more than an eighth of the pages.
 #[tokio::test(flavor = "multi_thread")]
 async fn history_that_packs_worse_than_the_live_keys_is_compacted() {
@@ -361,28 +348,46 @@ async fn history_that_packs_worse_than_the_live_keys_is_compacted() {
     server.wait_for_log(COMPACTED);
 }
 
-/// Users, like leases, free their pages without a compaction.
+/// Deletes a role of `bytes` after the alarm's first defragmentation, and waits for the recovery. Roles,
+/// like leases, free their pages without a compaction.
+async fn recover_after_deleting_a_role(server: &mut Server, bytes: usize) {
+    assert!(fill(server, "/live/", 30).await);
+    let mut auth = Clients::new(&server.url()).auth;
+    let name = || "large".to_owned();
+    let addition = pb::AuthRoleAddRequest { name: name() };
+    auth.role_add(addition).await.unwrap();
+    let permission = api::authpb::Permission {
+        key: "x".repeat(bytes).into(),
+        ..Default::default()
+    };
+    let grant = pb::AuthRoleGrantPermissionRequest {
+        name: name(),
+        perm: Some(permission),
+    };
+    auth.role_grant_permission(grant).await.unwrap();
+    let mut clients = run_full(server, 95).await;
+    server.wait_for_log(FINISHED);
+    let deletion = pb::AuthRoleDeleteRequest { role: name() };
+    clients.auth.role_delete(deletion).await.unwrap();
+    wait_until_disarmed(server);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_rewritten_again_after_other_data_is_deleted() {
     let mut server = Server::builder(own::etcd()).start().unwrap();
-    assert!(fill(&server, "/live/", 30).await);
+    recover_after_deleting_a_role(&mut server, 1_400_000).await;
+    assert!(!server.log().contains(COMPACTED));
+}
+
+/// Only 82% of the quota is in use, but the free pages are too few for a second rewrite.
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_compacted_if_a_rewritten_file_keeps_the_alarm() {
+    let mut server = Server::builder(own::etcd()).start().unwrap();
     let mut clients = Clients::new(&server.url());
-    let names = || (0..100).map(|number| format!("{number}{}", "x".repeat(10_000)));
-    for name in names() {
-        let request = pb::AuthUserAddRequest {
-            name,
-            options: Some(api::authpb::UserAddOptions { no_password: true }),
-            ..Default::default()
-        };
-        clients.auth.user_add(request).await.unwrap();
-    }
-    let mut clients = run_full(&mut server, 100).await;
-    server.wait_for_log(FINISHED);
-    for name in names() {
-        let request = pb::AuthUserDeleteRequest { name };
-        clients.auth.user_delete(request).await.unwrap();
-    }
-    wait_until_disarmed(&server);
+    clients.put("busy", "old").await.unwrap();
+    clients.put("busy", "new").await.unwrap();
+    recover_after_deleting_a_role(&mut server, 500_000).await;
+    server.wait_for_log(COMPACTED);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,85 @@
+//! Appends that leave the last leaf of a bucket in place.
+//!
+//! An ordinary append rewrites that leaf, and so frees its pages. A copy that is written in many
+//! commits would keep what it cannot fill of each such run, which is megabytes with large values.
+
+use crate::changes::{BucketId, Changes, Root};
+use crate::error::{Error, corrupt};
+use crate::format::MAX_DEPTH;
+use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId};
+use crate::space::View;
+
+impl Changes {
+    /// Adds a leaf for the keys from `key` on, if they would be appended to an unchanged leaf of
+    /// several pages. The commit removes the new leaf if it stays empty.
+    pub(crate) fn begin_leaf(&mut self, id: BucketId, key: &[u8]) -> Result<(), Error> {
+        let Some(last) = self.long_leaf_before(id, key)? else {
+            return Ok(());
+        };
+        let parent = self.parent_of_last_leaf(id, last)?;
+        let entry = BranchEntry {
+            location: self.nodes.arena.add([key, &[]]),
+            key_len: key.len() as u32,
+            child: Child::Node(self.nodes.add(Node::leaf())),
+        };
+        self.nodes.branch_mut(parent)?.push(entry);
+        self.clear_hint(id);
+        Ok(())
+    }
+
+    /// Returns a branch's entry for the last leaf, if that is unchanged, has several pages, and ends
+    /// before `key`.
+    fn long_leaf_before(&self, id: BucketId, key: &[u8]) -> Result<Option<BranchEntry>, Error> {
+        if matches!(self.buckets[id].root, Root::Inline(..)) {
+            return Ok(None);
+        }
+        let space = self.space();
+        let mut view = space.view(self.view(id)?.root())?;
+        for _ in 0..MAX_DEPTH {
+            let Some(last) = view.count().checked_sub(1) else {
+                return Ok(None);
+            };
+            if !view.is_leaf() {
+                view = space.view(view.child(last)?)?;
+                continue;
+            }
+            let View::Page(page) = view else {
+                return Ok(None);
+            };
+            if page.len() == space.page_size() || page.element(last)?.key >= key {
+                return Ok(None);
+            }
+            let first = page.element(0)?;
+            return Ok(Some(BranchEntry {
+                location: first.location,
+                key_len: first.key.len() as u32,
+                child: Child::Page(page.id()),
+            }));
+        }
+        Err(corrupt(0, "tree too deep"))
+    }
+
+    /// Materializes the branches above the last `leaf`, and returns the lowest. A leaf that is the
+    /// root gets a new branch above it.
+    fn parent_of_last_leaf(&mut self, id: BucketId, leaf: BranchEntry) -> Result<NodeId, Error> {
+        if matches!(self.buckets[id].root, Root::Page(page) if Child::Page(page) == leaf.child) {
+            let root = self.nodes.add(Node {
+                entries: Entries::Branch(vec![leaf]),
+                shrunk: false,
+            });
+            self.buckets[id].root = Root::Node(root);
+            self.buckets[id].dirty = true;
+            return Ok(root);
+        }
+        let mut node = self.materialize_root(id)?;
+        for _ in 0..MAX_DEPTH {
+            let entries = self.nodes.branch_mut(node)?;
+            if entries.last().is_some_and(|last| last.child == leaf.child) {
+                return Ok(node);
+            }
+            let last = entries.len().saturating_sub(1);
+            node = self.materialize_child(node, last)?;
+        }
+        Err(corrupt(0, "tree too deep"))
+    }
+}
