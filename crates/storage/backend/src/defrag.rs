@@ -314,13 +314,11 @@ impl Copier<'_> {
             to.begin_leaf(key)?;
         }
         let mut last = None;
-        let mut is_paired = true;
         while let Some((key, value)) = item {
-            // Large values share their leaves in pairs, and the next step begins a new leaf.
-            if budget.is_exhausted() && is_paired {
+            // The next step may begin a new leaf. Within a pair, that would shift all later pairs.
+            if budget.is_exhausted() && !last.map_or(Ok(false), |last| to.ends_unpaired(last))? {
                 break;
             }
-            is_paired = !is_paired;
             let value = value.ok_or(Error::Rewrite("nested buckets are not supported"))?;
             to.put(key, value)?;
             budget.consume(key.len() + value.len());

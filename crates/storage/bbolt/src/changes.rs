@@ -372,7 +372,7 @@ impl Changes {
     }
 
     /// Returns the in-memory leaf whose range covers `key`, materializing the path to it.
-    fn leaf_for(&mut self, id: BucketId, key: &[u8]) -> Result<NodeId, Error> {
+    pub(crate) fn leaf_for(&mut self, id: BucketId, key: &[u8]) -> Result<NodeId, Error> {
         if let Some(leaf) = self.hinted(id, key) {
             return Ok(leaf);
         }

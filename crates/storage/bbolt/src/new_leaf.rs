@@ -8,6 +8,7 @@ use crate::error::{Error, corrupt};
 use crate::format::MAX_DEPTH;
 use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId};
 use crate::space::View;
+use crate::spill;
 
 impl Changes {
     /// Adds a leaf for the keys from `key` on, if they would be appended to an unchanged leaf of
@@ -25,6 +26,18 @@ impl Changes {
         self.nodes.branch_mut(parent)?.push(entry);
         self.clear_hint(id);
         Ok(())
+    }
+
+    /// Returns whether the leaf with `key` would be split so that its last part has a single element.
+    pub(crate) fn ends_unpaired(&mut self, id: BucketId, key: &[u8]) -> Result<bool, Error> {
+        let leaf = self.leaf_for(id, key)?;
+        let fill = self.buckets[id].fill_percent;
+        let mut parts = spill::split(self.nodes.get(leaf), self.space().page_size(), fill);
+        let mut last = 0..0;
+        while let Some((end, _)) = parts.next_part(fill, 0) {
+            last = last.end..end;
+        }
+        Ok(last.len() == 1)
     }
 
     /// Returns a branch's entry for the last leaf, if that is unchanged, has several pages, and ends

@@ -455,7 +455,7 @@ fn first_key(entries: &Entries, start: usize) -> (Location, u32) {
     }
 }
 
-fn split(node: &Node, page_size: usize, fill: f64) -> Parts {
+pub(crate) fn split(node: &Node, page_size: usize, fill: f64) -> Parts {
     match &node.entries {
         Entries::Leaf(entries) if node.shrunk => split_shrunk_leaf(entries, page_size),
         Entries::Leaf(entries) => Parts::new(Vec::new(), Some(leaf_splitter(entries, page_size))),

@@ -166,6 +166,12 @@ impl<'a> BucketMut<'a> {
         self.changes.begin_leaf(self.id, key)
     }
 
+    /// Returns whether a commit would now leave the last key, which was just put, alone in its leaf.
+    /// The next key would join it there.
+    pub fn ends_unpaired(&mut self, last_key: &[u8]) -> Result<bool, Error> {
+        self.changes.ends_unpaired(self.id, last_key)
+    }
+
     /// Deletes a key and returns whether it existed. Fails if the key names a nested bucket.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.changes.delete(self.id, key)

@@ -60,6 +60,22 @@ fn defrag_leaves_no_holes_between_large_values() {
     check_file(dir.path());
 }
 
+/// Each pair of 4,200 and 3,700 bytes takes two pages, but two values of 4,200 bytes take three.
+#[test]
+fn defrag_pairs_values_as_a_single_commit_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backend, mut writer) = open(dir.path());
+    let pattern = [4200, 3700, 3700, 4200].into_iter().cycle().take(4000);
+    for (index, size) in (1..).zip([10, 10, 10].into_iter().chain(pattern)) {
+        writer.put(Bucket::Key, revision(index), Bytes::from(vec![7; size]));
+        writer.end_entry(at(index));
+    }
+    backend.flush().unwrap();
+    backend.defrag().unwrap();
+    let pages = backend.size() / 4096;
+    assert!(pages < 4100, "{pages} pages");
+}
+
 #[test]
 fn defrag_reclaims_space_of_deleted_records() {
     let dir = tempfile::tempdir().unwrap();
