@@ -30,6 +30,7 @@ mod local_data;
 mod log;
 mod member;
 mod network;
+mod no_space;
 mod observers;
 pub mod os;
 mod peer_api;

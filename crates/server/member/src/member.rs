@@ -213,7 +213,10 @@ impl Member {
             Box::pin(self.read_permitted(check, judge)).await??;
         }
         let info = self.identify_proposer(caller, &op).await?;
-        self.log.propose(info, op, None).await
+        match self.log.propose(info, op, None).await {
+            Err(api::Error::NoSpace) => Err(Box::pin(self.no_space_error()).await),
+            outcome => outcome,
+        }
     }
 
     /// Proposes a decision that this member took as the leader of `term`, and waits until it is
@@ -295,21 +298,5 @@ impl Member {
             records::review(self);
         }
         self.backend.close()
-    }
-
-    pub(crate) fn raise_no_space_alarm(&self) {
-        use api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
-        let mine = |alarm: &api::etcdserverpb::AlarmMember| {
-            alarm.member_id == self.id && alarm.alarm == AlarmType::Nospace as i32
-        };
-        // Otherwise every rejected request would write another entry to a full disk.
-        if self.alarms.no_space() && self.alarms.list().iter().any(mine) {
-            return;
-        }
-        self.log.propose_internal(Op::Alarm(AlarmRequest {
-            action: AlarmAction::Activate as i32,
-            member_id: self.id,
-            alarm: AlarmType::Nospace as i32,
-        }));
     }
 }

@@ -177,7 +177,7 @@ pub trait State {
 
     /// Checks that a write of `cost` bytes fits the quota, and raises the NOSPACE alarm if not.
     /// Called before any other validation of the request.
-    fn check_quota(&self, cost: u64) -> Result<(), Error>;
+    fn check_quota(&self, cost: u64) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Returns the versions for `/version`.
     fn versions(&self) -> Versions;

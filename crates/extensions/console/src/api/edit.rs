@@ -83,7 +83,7 @@ impl<F: Frontend> Console<F> {
             failure: Vec::new(),
         };
         if is_put {
-            self.member.check_quota(apply::txn_cost(&txn))?;
+            self.member.check_quota(apply::txn_cost(&txn)).await?;
         }
         let response = self.member.txn(caller, txn).await?;
         if !response.succeeded {

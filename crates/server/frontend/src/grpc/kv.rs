@@ -84,7 +84,7 @@ impl<F: Frontend> Services<F> {
         let request = self
             .receive_or_refuse(call, tally, |_| Needs::Cluster, is_local)
             .await?;
-        self.member.check_quota(apply::put_cost(&request))?;
+        self.member.check_quota(apply::put_cost(&request)).await?;
         validate::put(&request)?;
         let span = trace::put(tally, &request);
         let result = self.member.put(&call.caller(), request).await;
@@ -121,7 +121,7 @@ impl<F: Frontend> Services<F> {
         let request = self
             .receive_or_refuse(call, tally, |_| Needs::Cluster, is_local)
             .await?;
-        self.member.check_quota(apply::txn_cost(&request))?;
+        self.member.check_quota(apply::txn_cost(&request)).await?;
         validate::txn(&request, self.settings.max_txn_ops)?;
         let span = trace::txn(tally, &request);
         let is_read = member_api::is_read_only(&request);

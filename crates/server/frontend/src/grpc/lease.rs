@@ -26,7 +26,7 @@ impl<F: Frontend> Services<F> {
         tally: &Tally,
     ) -> Result<pb::LeaseGrantResponse, Status> {
         let request = self.receive(call, tally).await?;
-        self.member.check_quota(apply::Quota::LEASE_COST)?;
+        self.member.check_quota(apply::Quota::LEASE_COST).await?;
         let mut span = trace::lease_grant(tally, &request);
         let result = self.member.lease_grant(&call.caller(), request).await;
         if let Ok(response) = &result {

@@ -192,7 +192,7 @@ impl<F: Frontend> Services<F> {
             id: 0,
         };
         let granted = async {
-            self.member.check_quota(apply::Quota::LEASE_COST)?;
+            self.member.check_quota(apply::Quota::LEASE_COST).await?;
             self.member.lease_grant(caller, request).await
         };
         Ok(granted.await.map_err(recipe_status)?.id)
@@ -205,7 +205,7 @@ impl<F: Frontend> Services<F> {
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
         let response = async {
-            self.member.check_quota(apply::txn_cost(&request))?;
+            self.member.check_quota(apply::txn_cost(&request)).await?;
             validate::txn(&request, self.settings.max_txn_ops)?;
             self.member.txn(caller, request).await
         };

@@ -254,7 +254,7 @@ impl State for Fake {
         self.learner.load(Ordering::SeqCst)
     }
 
-    fn check_quota(&self, cost: u64) -> Result<(), Error> {
+    async fn check_quota(&self, cost: u64) -> Result<(), Error> {
         self.record(Recorded::Quota(cost));
         if self.full.load(Ordering::SeqCst) {
             Err(Error::NoSpace)

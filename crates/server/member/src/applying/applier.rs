@@ -431,6 +431,7 @@ impl ApplyHost for MemberHost<'_> {
         if let Some(effect) = applied.effect {
             self.run_effect(&effect);
         }
+        self.member.note_no_space_alarm();
         if let Some((outcome, waiter)) = applied.result.zip(waiter) {
             let applied = Some(ApplyTiming { started, took });
             waiter.complete(Completion { outcome, applied }, self.wakes);

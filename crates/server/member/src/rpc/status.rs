@@ -90,10 +90,10 @@ impl State for Member {
 
     /// Checks the quota before any other validation, as etcd does. Raises the NOSPACE alarm if it
     /// is exceeded.
-    fn check_quota(&self, cost: u64) -> Result<(), Error> {
+    async fn check_quota(&self, cost: u64) -> Result<(), Error> {
         if !self.store.admits(&self.backend, cost) {
             self.raise_no_space_alarm();
-            return Err(Error::NoSpace);
+            return Err(Box::pin(self.no_space_error()).await);
         }
         // During the alarm, the request fails anyway, and gets the error that etcd would give it. That
         // must not raise this member's alarm again, because a disarm ends the alarms one at a time.

@@ -35,6 +35,8 @@ pub struct Signals {
     pub log_incomplete: Notify,
     /// Apply has stalled.
     pub apply_stalled: Notify,
+    /// Set from the proposal of the NOSPACE alarm until an alarm is active.
+    pub is_raising: std::sync::atomic::AtomicBool,
     /// The member is stopping.
     pub stop: Notify,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request};
 use primitives::Rng;
 use testkit::grpc::Clients;
-use testkit::{Builder, Cluster, Server, own, scrape};
+use testkit::{Builder, Cluster, Server, own, scrape, web};
 
 use super::corruption::eventually;
 use super::leadership::renew;
@@ -92,6 +92,18 @@ async fn compactions_of_any_mixture_stay_within_the_quota() {
     let is_long = std::env::var_os("STELE_LONG").is_some_and(|value| value == "1");
     for seed in 0..if is_long { 60 } else { 3 } {
         compact_mixture(seed).await;
+    }
+}
+
+/// The slow WAL delays the alarm, but not a write that is refused before its proposal.
+#[tokio::test]
+async fn the_alarm_is_active_when_its_write_fails() {
+    for bytes in [1_200_000, 200_000] {
+        let (server, mut clients) = start(&["--quota-backend-bytes=1000000"]);
+        server.syncs().delay("/wal", Duration::from_millis(200));
+        let value = "x".repeat(bytes);
+        while clients.put("key", &value).await.is_ok() {}
+        assert_eq!(web::get(&server.endpoint(), "/health").status, 503);
     }
 }
 
