@@ -173,7 +173,7 @@ impl NoSpaceCompaction {
         let members: Vec<_> = self.space.member.membership().members().cloned().collect();
         let reports = join_all(members.iter().map(|member| self.space.space_of(member))).await;
         let is_full = |report: &SpaceReport| {
-            // A copy has free pages of its own, so only the attempt shows that it is small enough.
+            // A rewritten file can gain a few free pages, too few for a second rewrite.
             let may_shrink = is_safely_below(report.in_use, report.quota) && !report.is_rewritten;
             !is_safely_below(report.size, report.quota) && !may_shrink
         };
