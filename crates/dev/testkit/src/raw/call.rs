@@ -68,10 +68,18 @@ impl RawCall {
     /// # Panics
     /// If the connection is refused.
     pub async fn send(&self, endpoint: &str) -> String {
+        self.send_within(endpoint, RESPONSE_TIMEOUT).await
+    }
+
+    /// Like [`Self::send`], but waits for the response for up to `timeout`.
+    ///
+    /// # Panics
+    /// If the connection is refused.
+    pub async fn send_within(&self, endpoint: &str, timeout: Duration) -> String {
         let io = TcpStream::connect(endpoint)
             .await
             .expect("a server listens");
-        match tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(io, endpoint)).await {
+        match tokio::time::timeout(timeout, self.exchange(io, endpoint)).await {
             Err(_) => "no answer".to_owned(),
             Ok(Ok(summary)) => summary,
             Ok(Err(error)) => match error.reason() {

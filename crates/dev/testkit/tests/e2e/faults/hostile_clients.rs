@@ -280,7 +280,8 @@ async fn decompression_bombs() {
         let call = if number % 2 == 0 { &bomb } else { &truncated };
         let call = call.clone();
         let endpoint = scene.endpoint();
-        calls.spawn(async move { call.send(&endpoint).await });
+        // The last call waits until the server has decompressed all the others.
+        calls.spawn(async move { call.send_within(&endpoint, wait::TIMEOUT).await });
     }
     let responses = calls.join_all().await;
     for (number, response) in responses.iter().enumerate() {
