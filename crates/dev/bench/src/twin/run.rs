@@ -306,7 +306,12 @@ impl Digest {
         if member.status().await?.is_learner {
             return Some(Self { hash: None, keys });
         }
-        let hash = within_timeout(member.clients().hash_kv(revision)).await?;
+        // For the revision of a compaction, a member returns the hash that it stored then, unless
+        // it has restarted since. With revision 0, every member computes the hash anew.
+        let mut hash = within_timeout(member.clients().hash_kv(0)).await?;
+        if hash.revision != revision {
+            hash = within_timeout(member.clients().hash_kv(revision)).await?;
+        }
         let hash = Some((hash.compact_revision, hash.hash));
         Some(Self { hash, keys })
     }
