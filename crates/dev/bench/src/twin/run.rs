@@ -307,7 +307,7 @@ impl Digest {
             return Some(Self { hash: None, keys });
         }
         // For the revision of a compaction, a member returns the hash that it stored then, unless
-        // it has restarted since. With revision 0, every member computes the hash anew.
+        // it has restarted since. With revision 0, every member recomputes the hash.
         let mut hash = within_timeout(member.clients().hash_kv(0)).await?;
         if hash.revision != revision {
             hash = within_timeout(member.clients().hash_kv(revision)).await?;
