@@ -431,7 +431,6 @@ impl ApplyHost for MemberHost<'_> {
         if let Some(effect) = applied.effect {
             self.run_effect(&effect);
         }
-        self.member.note_no_space_alarm();
         if let Some((outcome, waiter)) = applied.result.zip(waiter) {
             let applied = Some(ApplyTiming { started, took });
             waiter.complete(Completion { outcome, applied }, self.wakes);
@@ -494,7 +493,7 @@ impl MemberHost<'_> {
                     error = %api::Error::NoSpace,
                     "message exceeded backend quota; raising alarm"
                 );
-                self.member.raise_no_space_alarm();
+                self.member.request_no_space_alarm();
             }
             Effect::ClusterVersion(change) => {
                 if change.from != Some(change.to) {

@@ -11,9 +11,7 @@ use apply::{Op, Request};
 use auth::AuthInfo;
 use consensus::{Handoff, Proposal};
 use metrics::{op_name, slowlog};
-use primitives::Mutex;
 use prost::Message as _;
-use tokio::sync::mpsc;
 
 use super::ids::IdGenerator;
 use super::pending::{ApplyTiming, Completion, Outcome, Pending, Proposed};
@@ -24,16 +22,11 @@ use super::{Log, overload};
 const MAX_APPLY_GAP: u64 = 5000;
 /// The limit for lease revocations and compactions. It is higher because they free resources.
 const MAX_PRIORITY_GAP: u64 = 2 * MAX_APPLY_GAP;
-/// Capacity of the queue of internal proposals. Overflow is dropped; the originator retries.
-const MAX_INTERNAL_PROPOSALS: usize = 16;
 
 /// The proposals of this member that are on their way.
 pub(super) struct Proposer {
     ids: IdGenerator,
     pending: Pending,
-    /// Queue of internal proposals, drained by a background task.
-    internal_tx: mpsc::Sender<Op>,
-    internal_rx: Mutex<Option<mpsc::Receiver<Op>>>,
 }
 
 /// Withdraws a proposal when its caller leaves. One that Raft has taken is not proposed again.
@@ -73,12 +66,9 @@ const fn is_timeout(outcome: &Outcome) -> bool {
 
 impl Proposer {
     pub fn new(ids: IdGenerator) -> Self {
-        let (internal_tx, receiver) = mpsc::channel(MAX_INTERNAL_PROPOSALS);
         Self {
             ids,
             pending: Pending::default(),
-            internal_tx,
-            internal_rx: Mutex::new(Some(receiver)),
         }
     }
 }
@@ -300,17 +290,5 @@ impl Log {
         let took = self.runtime.since(started).as_secs_f64();
         let durations = &self.metrics.server.request_duration;
         durations.observe(name, responded, took);
-    }
-
-    /// Queues an internal proposal for the background task.
-    pub fn propose_internal(&self, op: Op) {
-        if self.proposer.internal_tx.try_send(op).is_err() {
-            tracing::debug!("a request of the member's own was dropped; too many wait already");
-        }
-    }
-
-    /// Takes the receiver of internal proposals. Returns `None` after the first call.
-    pub fn take_internal_receiver(&self) -> Option<mpsc::Receiver<Op>> {
-        self.proposer.internal_rx.lock().take()
     }
 }

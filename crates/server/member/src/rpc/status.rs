@@ -92,8 +92,9 @@ impl State for Member {
     /// is exceeded.
     async fn check_quota(&self, cost: u64) -> Result<(), Error> {
         if !self.store.admits(&self.backend, cost) {
-            self.raise_no_space_alarm();
-            return Err(Box::pin(self.no_space_error()).await);
+            // The proposal ends with this request. If it fails, the next refused write has its own.
+            let _ = Box::pin(self.raise_no_space_alarm()).await;
+            return Err(Error::NoSpace);
         }
         // During the alarm, the request fails anyway, and gets the error that etcd would give it. That
         // must not raise this member's alarm again, because a disarm ends the alarms one at a time.

@@ -35,7 +35,9 @@ pub struct Signals {
     pub log_incomplete: Notify,
     /// Apply has stalled.
     pub apply_stalled: Notify,
-    /// Set from the proposal of the NOSPACE alarm until an alarm is active.
+    /// Apply has refused a write for lack of space, and no alarm is active.
+    pub no_space: Notify,
+    /// Set from that refusal until the proposal of its alarm has ended.
     pub is_raising: std::sync::atomic::AtomicBool,
     /// The member is stopping.
     pub stop: Notify,
@@ -70,7 +72,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     };
     member.spawn(|member| purge(member, retention));
     member.spawn(expire_requests);
-    member.spawn(run_internal_proposals);
+    member.spawn(crate::no_space::raise_for_apply);
     crate::tasks::leases::start(member, config);
     member.spawn(Member::forward_renewals);
     member.spawn(crate::tasks::apply_survey::run);
@@ -171,18 +173,6 @@ async fn sweep_store(member: Arc<Member>) {
         let fraction = CACHE_SWEEP_STEP_INTERVAL.div_duration_f64(CACHE_SWEEP_PERIOD);
         member.maintenance.age_values(fraction);
         crate::space::release_harmful_views(&member);
-    }
-}
-
-/// Proposes the member's queued internal proposals.
-async fn run_internal_proposals(member: Arc<Member>) {
-    let Some(mut proposals) = member.log.take_internal_receiver() else {
-        return;
-    };
-    while let Some(op) = proposals.recv().await {
-        if let Err(error) = member.propose(op).await {
-            tracing::warn!(%error, "failed to propose a request of the member's own");
-        }
     }
 }
 

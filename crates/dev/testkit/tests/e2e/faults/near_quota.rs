@@ -5,9 +5,10 @@ use std::time::Duration;
 use api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request};
 use primitives::Rng;
 use testkit::grpc::Clients;
-use testkit::{Builder, Cluster, Server, own, scrape, web};
+use testkit::inject::links::Cut;
+use testkit::{Builder, Cluster, Server, own, scrape, wait, web};
 
-use super::corruption::eventually;
+use super::corruption::{eventually, metric};
 use super::leadership::renew;
 use super::slow_commits::{DATABASE, STALLED_COMPACTION, file_size, fill, start};
 
@@ -105,6 +106,59 @@ async fn the_alarm_is_active_when_its_write_fails() {
         while clients.put("key", &value).await.is_ok() {}
         assert_eq!(web::get(&server.endpoint(), "/health").status, 503);
     }
+}
+
+/// Sends 16 puts at once, and returns when all of them have failed.
+async fn refused_burst(clients: &Clients, bytes: usize) {
+    let mut puts = tokio::task::JoinSet::new();
+    for _ in 0..16 {
+        let mut kv = clients.kv.clone();
+        let put = client::put("key", "x".repeat(bytes));
+        puts.spawn(async move { kv.put(put).await });
+    }
+    assert!(puts.join_all().await.iter().all(Result::is_err));
+}
+
+/// The slow WAL would keep queued activations waiting until after the disarm.
+#[tokio::test]
+async fn a_disarmed_alarm_does_not_return_without_a_write() {
+    let (server, mut clients) = start(&["--quota-backend-bytes=100000"]);
+    server.syncs().delay("/wal", Duration::from_millis(50));
+    refused_burst(&clients, 100_000).await;
+    let [alarm] = alarms(&mut clients).await[..] else {
+        panic!("the burst has not raised one alarm");
+    };
+    let disarm = pb::AlarmRequest {
+        action: AlarmAction::Deactivate as i32,
+        member_id: alarm.member_id,
+        alarm: alarm.alarm,
+    };
+    clients.maintenance.alarm(disarm).await.unwrap();
+    // Each listing is an entry of its own, so a queued activation would come between them.
+    for _ in 0..3 {
+        assert_eq!(alarms(&mut clients).await, []);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_an_isolated_member_refused_raise_no_alarm_later() {
+    let flags = ["--quota-backend-bytes=1000000"];
+    let cluster = Cluster::start_linked(&vec![own::etcd(); 3], &flags).await;
+    let follower = (cluster.leader().await + 1) % 3;
+    let id = cluster.member_id(follower).await;
+    let server = &cluster.servers[follower];
+    let mut clients = Clients::new(&server.url());
+    cluster.links().isolate(follower, id, Cut::Reset);
+    let lacks_leader = || (metric(server, "etcd_server_has_leader") == 0).then_some(());
+    assert!(wait::until(wait::TIMEOUT, lacks_leader).is_some());
+    refused_burst(&clients, 1_000_000).await;
+    cluster.links().heal();
+    let has_leader = || (metric(server, "etcd_server_has_leader") == 1).then_some(());
+    assert!(wait::until(wait::TIMEOUT, has_leader).is_some());
+    for _ in 0..3 {
+        clients.put("key", "small").await.unwrap();
+    }
+    assert_eq!(alarms(&mut clients).await, []);
 }
 
 /// One deletion already rewrites more than a commit may, so a smaller batch would gain nothing.
