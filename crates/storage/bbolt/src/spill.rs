@@ -415,9 +415,7 @@ impl Spiller<'_, '_> {
         let mut parts = Vec::new();
         let mut start = 0;
         let mut remaining = split(whole, self.page_size, fill);
-        while let Some((end, size)) =
-            remaining.next_part(fill, self.allocator.freelist.longest_run())
-        {
+        while let Some((end, size)) = remaining.next_part(fill, self.run_to_fill()) {
             let (location, key_len) = first_key(&whole.entries, start);
             let span = self
                 .allocator
@@ -436,6 +434,14 @@ impl Spiller<'_, '_> {
             start = end;
         }
         Ok(parts)
+    }
+
+    /// Returns the pages of the longest free run for which a pair may be divided.
+    fn run_to_fill(&self) -> u64 {
+        if self.changes.keeps_pairs {
+            return 0;
+        }
+        self.allocator.freelist.longest_run()
     }
 }
 

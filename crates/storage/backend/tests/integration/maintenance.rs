@@ -76,6 +76,31 @@ fn defrag_pairs_values_as_a_single_commit_does() {
     assert!(pages < 4100, "{pages} pages");
 }
 
+/// Each step frees a short run. A value that moved there alone would shift all later pairs.
+#[test]
+fn defrag_divides_no_pair_to_fill_a_free_run() {
+    // The sizes of one period, and the pages of its pairs. Shifted by one value, they take more.
+    let patterns: [(&[usize], usize); 3] = [
+        (&[7200, 4500, 2000, 1900, 2400, 1500, 2800, 1100], 6),
+        (&[7500, 4500, 3000, 900], 4),
+        (&[4500, 7500, 900, 3000], 4),
+    ];
+    for (pattern, pages_per_period) in patterns {
+        let dir = tempfile::tempdir().unwrap();
+        let (backend, mut writer) = open(dir.path());
+        let periods = 2000;
+        for (index, size) in (1..).zip(pattern.repeat(periods)) {
+            writer.put(Bucket::Key, revision(index), Bytes::from(vec![7; size]));
+            writer.end_entry(at(index));
+        }
+        backend.flush().unwrap();
+        backend.defrag().unwrap();
+        let pages = backend.size() / 4096;
+        let limit = periods * pages_per_period * 102 / 100;
+        assert!(pages < limit as u64, "{pages} pages for {pattern:?}");
+    }
+}
+
 #[test]
 fn defrag_reclaims_space_of_deleted_records() {
     let dir = tempfile::tempdir().unwrap();
