@@ -44,8 +44,10 @@ compile() {
   exec 9>&-
 }
 
+# etcd's own binaries are built with Go 1.26. A later Go changes the JSON errors, the redirects and the accepted
+# certificates that the tests compare.
 release() {
-  compile "$1" "bin/$2" \
+  GOTOOLCHAIN=go1.26.8 compile "$1" "bin/$2" \
     etcd=go.etcd.io/etcd/server/v3 \
     etcdctl=go.etcd.io/etcd/etcdctl/v3 \
     etcdutl=go.etcd.io/etcd/etcdutl/v3

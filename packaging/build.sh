@@ -10,7 +10,7 @@
 #                       another C library. `--base pinned` selects the pinned one.
 #   --fast              compresses less
 #
-# This needs Cargo, Python 3.10, `ar`, and micromamba to install the compilers. With --programs, it installs
+# This needs rustup, Python 3.15, `ar`, and micromamba to install the compilers. With --programs, it installs
 # nothing, unless the base is `pinned`.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -165,7 +165,7 @@ runtime() {
   install -D -m 644 "$certificates/ssl/cacert.pem" "$root/etc/ssl/certs/ca-certificates.crt"
 
   install -D -m 644 -t "$doc/glibc" "$sysroot"/usr/share/licenses/glibc/*
-  install -D -m 644 -t "$doc/libgcc" "$compilers"/share/doc/rust/licenses/{GPL-3.0-or-later,GCC-exception-3.1}.txt
+  install -D -m 644 -t "$doc/libgcc" "$(rustc --print sysroot)"/share/doc/rust/licenses/{GPL-3.0-or-later,GCC-exception-3.1}.txt
   install -D -m 644 -t "$doc/ca-certificates" "$here/image/MPL-2.0.txt"
   install -m 644 "$here/image/SOURCES" "$doc"
   python3 "$here/dependencies.py" --target "$machine-unknown-linux-gnu" --version "$version" --commit "$commit" \

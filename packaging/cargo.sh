@@ -17,6 +17,8 @@ case ${1:-} in
     ;;
 esac
 compilers=$(scripts/tool.sh compilers)
+# Rust is the release of rust-toolchain.toml.
+rustup --quiet target add "$machine-unknown-linux-gnu"
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 
 export PATH=$compilers/bin:$PATH

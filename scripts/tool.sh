@@ -8,8 +8,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# The modules ask only for Go 1.26.0, but interop/chaincheck panics with that release.
-go=1.26.8
+go=1.27.5
 just=1.48.1
 
 name=${1:-}
@@ -18,16 +17,13 @@ case $name in
     printf '%s\n' "go=$go" "just=$just"
     exit
     ;;
-  # For an x86-64 host. Rust has the minimum version of Cargo.toml. The sysroots determine the oldest glibc that the
-  # binaries run on, and provide the image's C library. Newer ones do not run on all x86-64 processors.
+  # For an x86-64 host. The sysroots determine the oldest glibc that the binaries run on, and provide the image's
+  # C library. Newer ones do not run on all x86-64 processors.
   compilers)
-    packages=(rust==1.94.0 rust-std-{x86_64,aarch64}-unknown-linux-gnu==1.94.0
-      gcc_impl_linux-64=14.3.0=h054831b_20 binutils_impl_linux-64==2.46.1 sysroot_linux-64=2.28=h4ee821c_9
-      gcc_impl_linux-aarch64=14.3.0=h5aab4ac_18 binutils_impl_linux-aarch64==2.45.1
+    packages=(gcc_impl_linux-64=16.2.0=h9891192_7 binutils_impl_linux-64==2.46.1 sysroot_linux-64=2.28=h4ee821c_9
+      gcc_impl_linux-aarch64=15.2.0=hc3a4549_18 binutils_impl_linux-aarch64==2.45.1
       sysroot_linux-aarch64=2.28=h585391f_9)
     ;;
-  # The version of LLVM in that Rust.
-  llvm) packages=(llvm-tools==21.1.8) ;;
   certificates) packages=(ca-certificates==2026.10.18) ;;
   qemu) packages=(qemu-execve-aarch64==10.2.2) ;;
   containers) packages=(skopeo==1.22.0 docker-compose==5.5.1) ;;
@@ -41,7 +37,7 @@ case $name in
     packages=(actionlint==1.7.12 shellcheck==0.11.0 ruff==0.16.9 mypy==2.3.0 cargo-deny==0.19.0 "just==$just")
     ;;
   *)
-    echo "usage: scripts/tool.sh compilers|llvm|certificates|qemu|containers|kubernetes|dns|coverage|mdbook|linters" >&2
+    echo "usage: scripts/tool.sh compilers|certificates|qemu|containers|kubernetes|dns|coverage|mdbook|linters" >&2
     exit 2
     ;;
 esac

@@ -1,7 +1,7 @@
 // Pins upstream's load tool, the common load of side-by-side measurements.
 module stele.example/interop/benchmark
 
-go 1.26.0
+go 1.27.0
 
 tool go.etcd.io/etcd/v3/tools/benchmark
 

@@ -1,6 +1,6 @@
 module stele/interop/boltcheck
 
-go 1.26
+go 1.27.0
 
 require (
 	github.com/coreos/bbolt v1.3.1-coreos.6

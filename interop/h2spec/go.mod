@@ -1,7 +1,7 @@
 // Pins h2spec, the conformance tests of HTTP/2 (RFC 7540, RFC 7541).
 module stele.example/interop/h2spec
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/summerwind/h2spec/cmd/h2spec
 

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Records the profile that the amd64 packages are optimized with (docs/internals/packaging.md).
-# This needs Go, micromamba and an idle x86-64 machine.
+# This needs Go, rustup, micromamba and an idle x86-64 machine.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-profdata=$(scripts/tool.sh llvm)/bin/llvm-profdata
+rustup component add llvm-tools
+profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
 
 # The packages are those of build.sh, so that the dependencies get the same features.
 STELE_PGO=record packaging/cargo.sh amd64 build --release --locked -p etcd -p etcdctl -p etcdutl -p manual --bin etcd

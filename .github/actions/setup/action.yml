@@ -1,5 +1,5 @@
 name: Set up
-description: Installs micromamba, just and Go. The runner has rustup, Python and Node.js, and the recipes get the rest.
+description: Installs micromamba, just, Go, Python and Node.js. The runner has rustup, and the recipes get the rest.
 runs:
   using: composite
   steps:
@@ -24,3 +24,9 @@ runs:
       with:
         go-version: ${{ steps.versions.outputs.go }}
         cache-dependency-path: interop/**/go.sum
+    - uses: actions/setup-python@v6
+      with:
+        python-version-file: .python-version
+    - uses: actions/setup-node@v6
+      with:
+        node-version-file: crates/extensions/console/package.json

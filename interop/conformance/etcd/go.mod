@@ -1,7 +1,7 @@
 // Pins etcd's test suites, and the server that they run against as a baseline.
 module stele.example/interop/conformance/etcd
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/anishathalye/porcupine v1.1.0

@@ -2,7 +2,7 @@
 // directories that its module lacks, so each of them is replaced with its published release here.
 module stele.example/interop/conformance/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 replace (
 	k8s.io/api => k8s.io/api v0.37.2

@@ -141,7 +141,12 @@ pub fn build_go_binary(name: &str) -> Result<PathBuf, Skip> {
     std::fs::create_dir_all(&bin).expect("the interop directory is writable");
     let temp_path = bin.join(format!(".{name}.{}", std::process::id()));
     // Go's build cache avoids recompiling unchanged sources.
-    let output = crate::third_party::go_build(&interop.join(name))
+    let mut build = crate::third_party::go_build(&interop.join(name));
+    if name == "chaincheck" {
+        // Its verdicts stand for etcd's, so it needs the toolchain that `interop/build.sh` builds etcd with.
+        build.env("GOTOOLCHAIN", "go1.26.8");
+    }
+    let output = build
         .args(["-mod=readonly", "-o"])
         .arg(&temp_path)
         .arg(".")

@@ -116,7 +116,7 @@ impl Symptoms {
                 .map(|(_, timeout)| *timeout);
             tokio::time::sleep(timeout.unwrap_or_default() + WAIT_MARGIN).await;
             if self.report_outage(&mut err).await {
-                return std::future::pending().await;
+                match std::future::pending::<Infallible>().await {}
             }
         }
     }

@@ -42,7 +42,7 @@ pub(crate) struct Cursor {
 }
 
 /// A watcher's matching events from a batch, with one part per revision.
-pub(crate) type Parts = SmallVec<[Part; 1]>;
+pub(crate) type Parts = SmallVec<Part, 1>;
 
 /// Returns the matching events of `batch` for each cursor, in cursor order.
 pub(crate) fn matching(cursors: &[Cursor], batch: &[Revision]) -> Vec<Parts> {

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use slotmap::SlotMap;
-use smallvec::smallvec;
 use threads::roles::{MAX_INLINE_EVENTS, MAX_INLINE_MATCHES};
 
+use crate::catch_up::Parts;
 use crate::command::{Command, StreamId};
 use crate::hub_state::HubState;
 use crate::index::Index;
@@ -250,7 +250,7 @@ impl Dispatcher {
         };
         debug_assert!(entry.revision >= watcher.start);
         let count = part.len() as u64;
-        let body = Body::Events(watcher.events(smallvec![part]));
+        let body = Body::Events(watcher.events(Parts::from([part])));
         let item = WatchItem::new(watcher.id, entry.revision, body);
         match watcher.queue.push_events(item, entry.bytes) {
             Pushed::Queued(waker) => {

@@ -53,7 +53,7 @@ pub enum Body {
 /// one. A revision is never split.
 #[derive(Debug, Clone)]
 pub struct Events {
-    pub(crate) parts: SmallVec<[Part; 1]>,
+    pub(crate) parts: SmallVec<Part, 1>,
     /// Whether the watcher requested each event's previous pair.
     pub prev_kv: bool,
     /// The compacted revision when the watcher was created. Previous pairs below it are omitted,

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use crate::Bucket;
 
 /// A key. Revision keys (17 or 18 bytes) are stored inline.
-pub(crate) type Key = SmallVec<[u8; 24]>;
+pub(crate) type Key = SmallVec<u8, 24>;
 
 /// A value to store, or `None` for a deletion.
 pub(crate) type Change = Option<Bytes>;
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn inverted_range_is_empty() {
         let mut layer = Layer::default();
-        layer.insert(Bucket::Lease, Key::from_slice(b"b"), None);
+        layer.insert(Bucket::Lease, Key::from(b"b"), None);
         assert_eq!(layer.range(Bucket::Lease, b"c", Some(b"a")).count(), 0);
         assert_eq!(layer.range(Bucket::Lease, b"b", Some(b"b")).count(), 0);
         assert_eq!(layer.range(Bucket::Lease, b"b", Some(b"c")).count(), 1);

@@ -195,7 +195,7 @@ impl Layers {
     pub fn current_range(&self, bucket: Bucket, start: &[u8], end: Option<&[u8]>) -> Layer {
         let mut copy = Layer::default();
         for (key, change) in self.current.layer.range(bucket, start, end) {
-            copy.insert(bucket, Key::from_slice(key), change.clone());
+            copy.insert(bucket, Key::from(key), change.clone());
         }
         for (b, key, change) in &self.current.small {
             if *b == bucket && key[..] >= *start && end.is_none_or(|end| key[..] < *end) {
@@ -285,7 +285,7 @@ impl Layers {
 
     fn add_position_records(&self, layer: &mut Layer) {
         for (key, value) in self.position.into_iter().flat_map(Position::records) {
-            layer.insert(Bucket::Meta, Key::from_slice(key), Some(value));
+            layer.insert(Bucket::Meta, Key::from(key), Some(value));
         }
     }
 

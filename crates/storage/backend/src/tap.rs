@@ -37,7 +37,7 @@ impl EntryWrites {
             let key = Bytes::copy_from_slice(key);
             self.others.push((bucket, key, value.cloned()));
         } else if self.record.is_none() {
-            self.record = Some(Key::from_slice(key));
+            self.record = Some(Key::from(key));
         }
     }
 }

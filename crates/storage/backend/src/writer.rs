@@ -81,7 +81,7 @@ impl Writer {
 
     /// Stores the conf state (JSON) that is in effect after the current entry.
     pub fn set_conf_state(&mut self, json: Bytes) {
-        let key = Key::from_slice(position::CONF_STATE);
+        let key = Key::from(position::CONF_STATE);
         self.shared()
             .layers_mut()
             .push(Bucket::Meta, key, Some(json));
@@ -133,5 +133,5 @@ pub(crate) fn validated_key(bucket: Bucket, key: &[u8]) -> Key {
         !position::is_reserved(bucket, key),
         "only end_entry may write the position"
     );
-    Key::from_slice(key)
+    Key::from(key)
 }

@@ -20,7 +20,7 @@ pub type Item<'a> = (&'a [u8], Option<&'a [u8]>);
 pub struct Cursor<'a> {
     space: Space<'a>,
     root: NodeRef<'a>,
-    stack: SmallVec<[Frame<'a>; 6]>,
+    stack: SmallVec<Frame<'a>, 6>,
     prefetcher: Prefetcher,
 }
 

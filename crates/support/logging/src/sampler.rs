@@ -44,7 +44,7 @@ impl Sampler {
             second | (count + 1).min(MAX_COUNT)
         };
         let old = counter
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |old| Some(next(old)))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |old| Some(next(old)))
             .unwrap_or_else(|old| old);
         let count = next(old) & MAX_COUNT;
         count <= UNSAMPLED_LINES_PER_SECOND

@@ -66,39 +66,50 @@ macro_rules! package {
 package!(
     /// The client API (KV, Watch, Lease, Cluster, Maintenance, Auth), and the requests in the Raft
     /// log.
-    etcdserverpb, "etcdserverpb.rs", pub use crate::wal::Metadata;
+    etcdserverpb,
+    "etcdserverpb.rs",
+    pub use crate::wal::Metadata;
 );
 package!(
     /// Key-value pairs and events.
-    mvccpb, "mvccpb.rs", pub use crate::kv::KeyValue;
+    mvccpb,
+    "mvccpb.rs",
+    pub use crate::kv::KeyValue;
 );
 package!(
     /// Records of users and roles.
-    authpb, "authpb.rs"
+    authpb,
+    "authpb.rs"
 );
 package!(
     /// Membership requests in the Raft log, since etcd 3.5.
-    membershippb, "membershippb.rs"
+    membershippb,
+    "membershippb.rs"
 );
 package!(
     /// Lease records, and the lease requests that members send to each other.
-    leasepb, "leasepb.rs"
+    leasepb,
+    "leasepb.rs"
 );
 package!(
     /// The Lock service.
-    v3lockpb, "v3lockpb.rs"
+    v3lockpb,
+    "v3lockpb.rs"
 );
 package!(
     /// The Election service.
-    v3electionpb, "v3electionpb.rs"
+    v3electionpb,
+    "v3electionpb.rs"
 );
 package!(
     /// The standard gRPC health service, `grpc.health.v1`.
-    health, "grpc.health.v1.rs"
+    health,
+    "grpc.health.v1.rs"
 );
 package!(
     /// The services that etcd does not have.
-    stelepb, "stelepb.rs"
+    stelepb,
+    "stelepb.rs"
 );
 
 /// Raft's log entries and messages, with Go's field numbers and enum values.

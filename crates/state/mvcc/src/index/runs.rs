@@ -161,7 +161,7 @@ mod tests {
             let end = to.to_be_bytes();
             let span = Span { start: &start, end: Some(&end) };
             for (at, keys) in [(1, &all), (2, &kept)] {
-                let mut in_span = keys.iter().filter(|key| (start..end).contains(key));
+                let mut in_span = keys.iter().filter(|key| (start..end).contains(*key));
                 prop_assert_eq!(tree.count(span, at).keys, in_span.clone().count());
                 let expected = in_span.nth_back(count - 1).map(|key| &key[..]);
                 prop_assert_eq!(tree.start_of_last(span, at, count), expected);

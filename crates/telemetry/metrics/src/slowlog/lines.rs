@@ -44,7 +44,7 @@ impl RateLimit {
             }
         };
         self.0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next)
             .is_ok()
     }
 }
