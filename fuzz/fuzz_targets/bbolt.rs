@@ -36,7 +36,7 @@ fuzz_target!(|input: &[u8]| {
 
 fn changed(changes: &[u8]) -> Vec<u8> {
     let mut bytes = SOUND.clone();
-    for change in changes.chunks_exact(5) {
+    for change in changes.as_chunks::<5>().0 {
         let page = usize::from(change[0]) % (bytes.len() / PAGE);
         let offset = usize::from(u16::from_le_bytes([change[1], change[2]])) % (PAGE - 1);
         let at = page * PAGE + offset;

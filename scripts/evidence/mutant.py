@@ -21,7 +21,7 @@ class Mutant:
     test: str = ""
 
     @staticmethod
-    def of(listed: dict[str, Any], source: str) -> "Mutant":
+    def of(listed: dict[str, Any], source: str) -> Mutant:
         """Converts an entry of `cargo mutants --list --json`, given the text of its file."""
         if not listed["function"]:
             return Mutant(listed["name"], listed["file"], "", "")

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 CACHE = REPOSITORY / "target/machine"
@@ -18,8 +17,6 @@ ADDRESS = "192.0.2.1"
 # Emulated guests that share two cores need minutes for a boot or for the pull of an image.
 TIMEOUT_SECONDS = 600
 BEGAN = time.monotonic()
-
-T = TypeVar("T")
 
 
 class Failure(Exception):
@@ -59,13 +56,13 @@ def run(script: str, stdin: bytes = b"") -> str:
     return attempt(script, stdin).checked(script)
 
 
-def spawn(name: str, *command: str | Path) -> "subprocess.Popen[bytes]":
+def spawn(name: str, *command: str | Path) -> subprocess.Popen[bytes]:
     """Starts a program whose output goes to NAME.log."""
     with open(f"{name}.log", "ab") as log:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
 
-def until(what: str, check: Callable[[], T], seconds: float = TIMEOUT_SECONDS, pause: float = 2) -> T:
+def until[T](what: str, check: Callable[[], T], seconds: float = TIMEOUT_SECONDS, pause: float = 2) -> T:
     """Returns the first true result of `check`. An attempt that fails is repeated."""
     deadline, last = time.monotonic() + seconds, ""
     while time.monotonic() < deadline:

@@ -101,7 +101,7 @@ async fn round(
     let flood = tokio::task::spawn_blocking(move || flood(&caller, kind, &disconnected));
     // The timer interrupts the flood at an arbitrary instruction.
     sleep(Duration::from_millis(1)).await;
-    let mut connection = Some(connection).filter(|_| is_graceful);
+    let mut connection = is_graceful.then_some(connection);
     if let Some(connection) = &mut connection {
         connection.go_away(stream).await;
     }

@@ -321,9 +321,7 @@ impl World {
 
     fn unrepaired(&self, member: usize) -> Vec<CorruptRecord> {
         let process = self.hosts[member].process.as_ref();
-        process
-            .map(|process| process.member.store().corruption().unrepaired())
-            .unwrap_or_default()
+        process.map_or_default(|process| process.member.store().corruption().unrepaired())
     }
 
     /// Handles a member's shutdown on corruption, and checks that it was justified.

@@ -167,9 +167,7 @@ impl Oracle {
     pub fn conf_state(&self) -> ConfState {
         let observed = self.0.lock();
         let newest = observed.memberships.values().next_back();
-        newest
-            .map(|membership| membership.metadata.conf_state.clone())
-            .unwrap_or_default()
+        newest.map_or_default(|membership| membership.metadata.conf_state.clone())
     }
 
     /// Returns the number of applied entries that add a learner, and the index of the last one.

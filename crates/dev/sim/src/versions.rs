@@ -27,7 +27,7 @@ impl World {
         };
         let request = DowngradeRequest {
             action: action as i32,
-            version: target.map(|target| target.to_string()).unwrap_or_default(),
+            version: target.map_or_default(|target| target.to_string()),
         };
         let is_downgraded = |(_, process): (usize, &crate::node::Process)| {
             process.member.membership().version() == target

@@ -392,7 +392,7 @@ let last = newer.history.last;
         "notes": recovery.notes(),
         "applied": applied.is_some(),
         "kept": applied.and_then(|applied| applied.kept.first()).map(|kept| kept.to_string_lossy()),
-        "kept_on_volumes": applied.map(Applied::on_volumes).unwrap_or_default(),
+        "kept_on_volumes": applied.map_or_default(Applied::on_volumes),
         "links": links_to_json(&recovery.home().live),
         "undo": applied.and_then(Applied::undo),
         "steps": steps.collect::<Vec<_>>(),

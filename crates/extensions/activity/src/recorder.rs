@@ -101,7 +101,7 @@ impl Activity {
             .users
             .add(hasher.hash_one(user), || user, counts, total);
         let host = request.client.map(|client| client.ip().to_canonical());
-        let name = || host.map(|host| host.to_string()).unwrap_or_default();
+        let name = || host.map_or_default(|host| host.to_string());
         window
             .clients
             .add(hasher.hash_one(host), name, counts, total);
@@ -201,7 +201,5 @@ impl ActivityRecorder for Activity {
 
 fn address(client: Option<SocketAddr>) -> String {
     let canonical = |at: SocketAddr| SocketAddr::new(at.ip().to_canonical(), at.port());
-    client
-        .map(|at| canonical(at).to_string())
-        .unwrap_or_default()
+    client.map_or_default(|at| canonical(at).to_string())
 }

@@ -73,9 +73,7 @@ pub fn log_idle() {
 pub(crate) fn log_fork(dirs: &DataDir, refusal: &StartError) {
     let word = |dir: &Path| shell_word(&absolute(dir));
     let wal = dirs.has_separate_wal().then(|| word(&dirs.wal));
-    let wal = wal
-        .map(|dir| format!(" --wal-dir {dir}"))
-        .unwrap_or_default();
+    let wal = wal.map_or_default(|dir| format!(" --wal-dir {dir}"));
     tracing::error!(
         error = %refusal,
         "keep-these-writes" = "stop all members, empty the directories of the other side, and start all members again; if this side then elects no leader, recover it with the command in 'recover'",

@@ -270,7 +270,7 @@ impl Shared {
         let lineage = Lineage::new(&mut self.ids, parent, member.applied());
         tracing::info!(
             history = %lineage.history,
-            parent = lineage.parent.map(|parent| parent.to_string()).unwrap_or_default(),
+            parent = lineage.parent.map_or_default(|parent| parent.to_string()),
             reason,
             "starting a new backup history"
         );

@@ -202,19 +202,12 @@ impl BackupWriter {
             encrypted: status.is_encrypted,
             history: report
                 .lineage
-                .map(|lineage| lineage.history.to_string())
-                .unwrap_or_default(),
+                .map_or_default(|lineage| lineage.history.to_string()),
             revision: progress.head.map_or(0, |(point, _)| point.revision),
-            time: progress
-                .head
-                .map(|(_, time)| format_time(time))
-                .unwrap_or_default(),
+            time: progress.head.map_or_default(|(_, time)| format_time(time)),
             age_micros: status.age_micros.map_or(-1, |age| age as i64),
             full_revision: progress.full.map_or(0, |(revision, _)| revision),
-            full_time: progress
-                .full
-                .map(|(_, time)| format_time(time))
-                .unwrap_or_default(),
+            full_time: progress.full.map_or_default(|(_, time)| format_time(time)),
             failures: status.failures,
             gaps: progress.gaps,
             url: status.url.clone(),

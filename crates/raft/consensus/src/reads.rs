@@ -203,7 +203,7 @@ impl Reads {
 
     /// Fails the current round and all waiting local requests.
     pub fn fail_all(&mut self, error: ReadError) -> Option<ReadOutcome> {
-        let mut ids = self.round.take().map(|round| round.ids).unwrap_or_default();
+        let mut ids = self.round.take().map_or_default(|round| round.ids);
         ids.append(&mut self.waiting);
         outcome(ids, Err(error))
     }

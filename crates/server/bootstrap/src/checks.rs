@@ -111,7 +111,7 @@ fn short_log_error(dirs: &DataDir, cause: Option<&wal::Error>) -> StartError {
             "adjusted commit index is ahead of the last WAL entry"
         );
     }
-    let cause = cause.map(|cause| format!("{cause}: ")).unwrap_or_default();
+    let cause = cause.map_or_default(|cause| format!("{cause}: "));
     let log = dirs.wal.display();
     let database = dirs.db();
     let database = database.display();

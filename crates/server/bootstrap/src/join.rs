@@ -93,7 +93,7 @@ impl Bootstrap<'_> {
         let response = self.query_peers(|client| async move {
             client.get_members(&urls, PROBE_TIMEOUT, false).await
         })?;
-        let mut started = response.map(|cluster| cluster.members).unwrap_or_default();
+        let mut started = response.map_or_default(|cluster| cluster.members);
         wiped::log_advice(own, &started);
         started.retain(|m| !m.client_urls.is_empty());
         if started.iter().any(|m| m.id == own.id) {

@@ -229,7 +229,7 @@ fn config_file(input: &Input<'_>, settings: &Settings) -> Option<String> {
             .variables
             .iter()
             .find(|(name, _)| name == "ETCD_CONFIG_FILE");
-        found.map(|(_, value)| value.clone()).unwrap_or_default()
+        found.map_or_default(|(_, value)| value.clone())
     };
     let path = if path.is_empty() { variable() } else { path };
     (!path.is_empty()).then_some(path)

@@ -50,7 +50,7 @@ impl Config {
 
     fn member_fields(&self, record: Record) -> Record {
         let path = |path: &std::path::Path| path.display().to_string();
-        let wal_dir = self.wal_dir.as_deref().map(path).unwrap_or_default();
+        let wal_dir = self.wal_dir.as_deref().map_or_default(path);
         record
             .field("data-dir", path(&self.data_dir))
             .field("wal-dir", wal_dir.clone())

@@ -157,7 +157,7 @@ impl Splitter {
     fn syntax_error(&mut self, rest: &[u8]) -> SplitError {
         self.value.extend_from_slice(rest);
         let error = serde_json::from_slice::<IgnoredAny>(&self.value).err();
-        SplitError::Syntax(error.map(|error| error.to_string()).unwrap_or_default())
+        SplitError::Syntax(error.map_or_default(|error| error.to_string()))
     }
 
     /// Scans one byte. Returns `None` if it is invalid at its position.

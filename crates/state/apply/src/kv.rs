@@ -130,7 +130,9 @@ pub(crate) fn put(
         if put.ignore_lease {
             lease = kv.lease();
         }
-        (previous.response).extend(Some(kv).filter(|_| put.prev_kv && deferral.is_some()));
+        previous
+            .response
+            .extend((put.prev_kv && deferral.is_some()).then_some(kv));
     } else if put.prev_kv {
         previous = previous_pairs(txn, &put.key, b"", deferral)?;
     }

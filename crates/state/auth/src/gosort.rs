@@ -21,7 +21,7 @@ const MAX_PARTIAL_SORT_STEPS: u32 = 5;
 pub fn sort<T>(items: &mut [T], less: impl Fn(&T, &T) -> bool) {
     let length = items.len();
     if length > 1 {
-        let bad_pivots_allowed = usize::BITS - length.leading_zeros();
+        let bad_pivots_allowed = length.bit_width();
         Sorter { items, less }.quicksort(0, length, bad_pivots_allowed);
     }
 }
@@ -151,7 +151,7 @@ impl<T, F: Fn(&T, &T) -> bool> Sorter<'_, T, F> {
             return;
         }
         let mut state = length as u64;
-        let mask = (1_u64 << (u64::BITS - state.leading_zeros())) - 1;
+        let mask = (1_u64 << state.bit_width()) - 1;
         let first = start + (length / 4) * 2 - 1;
         for step in 0..3 {
             state ^= state << 13;

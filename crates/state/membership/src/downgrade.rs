@@ -31,7 +31,7 @@ impl Downgrade {
 
     /// Serializes the backend record: `{"target-version":"3.6.0","enabled":true}`.
     pub fn to_json(&self) -> String {
-        let target = self.target.map(|v| v.to_string()).unwrap_or_default();
+        let target = self.target.map_or_default(|v| v.to_string());
         let mut out = String::from("{\"target-version\":");
         push_json_string(&mut out, &target, Escape::Html);
         out.push_str(",\"enabled\":");

@@ -49,10 +49,7 @@ pub fn version_request(request: u64, version: Version) -> InternalRaftRequest {
 
 /// Builds the proposal that starts a downgrade job, or ends it if `downgrade` is the default.
 pub fn downgrade_request(request: u64, downgrade: &Downgrade) -> InternalRaftRequest {
-    let ver = downgrade
-        .target()
-        .map(|v| v.to_string())
-        .unwrap_or_default();
+    let ver = downgrade.target().map_or_default(|v| v.to_string());
     InternalRaftRequest {
         downgrade_info_set: Some(DowngradeInfoSetRequest {
             enabled: downgrade.is_enabled(),

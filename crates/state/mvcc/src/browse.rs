@@ -155,7 +155,7 @@ impl Browser<'_> {
     /// Returns what one key stores, or `None` while the index is being rebuilt.
     pub fn key_usage(self, key: &[u8]) -> Option<Usage> {
         let state = self.0.read();
-        (!state.is_rebuilding).then(|| state.tree.get(key).map(Entry::usage).unwrap_or_default())
+        (!state.is_rebuilding).then(|| state.tree.get(key).map_or_default(Entry::usage))
     }
 
     /// Returns what a prefix stores, or only its part `within` some ranges. Returns `None` while

@@ -139,7 +139,7 @@ impl History<'_> {
         max_bytes: usize,
     ) -> Result<EventBatch, Error> {
         // The index may not know the key of a corrupt record.
-        let ranges = Some(ranges).filter(|_| !self.0.corrupt.was_ever_seen());
+        let ranges = (!self.0.corrupt.was_ever_seen()).then_some(ranges);
         self.0
             .until_consistent(|| self.try_events(ranges, from, max_revisions, max_bytes))
     }

@@ -67,7 +67,7 @@ fn paged(store: &Store, revision: i64, expected: &[api::RawKv]) {
         if !page.more {
             break;
         }
-        key = kvs.last().map(|kv| kv.key().to_vec()).unwrap_or_default();
+        key = kvs.last().map_or_default(|kv| kv.key().to_vec());
         key.push(0);
     }
     assert_eq!(kvs, expected);

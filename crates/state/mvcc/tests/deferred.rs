@@ -124,7 +124,7 @@ type Range<'r> =
 /// read twice with one allowance.
 fn open(read: &Read, current: i64, range: Range<'_>) -> Vec<Open> {
     let key = name(read.keys.0);
-    let end = read.keys.1.map(name).unwrap_or_default();
+    let end = read.keys.1.map_or_default(name);
     let mut options = read.options;
     options.revision = current - options.revision;
     let Ok(whole) = range(&key, &end, &options, &mut Deferral::never()) else {

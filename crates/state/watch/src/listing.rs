@@ -62,7 +62,7 @@ impl Dispatcher {
         stelepb::Watcher {
             key: truncated(&watcher.range.key),
             range_end: truncated(&watcher.range.end),
-            client: origin.address.map(|at| at.to_string()).unwrap_or_default(),
+            client: origin.address.map_or_default(|at| at.to_string()),
             user: origin.user.as_deref().unwrap_or_default().to_owned(),
             lag: self.lag(watcher),
             blocked: watcher.state == State::Parked,

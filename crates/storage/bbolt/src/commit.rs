@@ -462,12 +462,12 @@ fn encode_freelist(span: Span, ids: &[PageId], page: &mut [u8]) -> Result<(), Er
     }
     .encode(page);
     let length = long.then_some(ids.len() as u64);
-    let mut words = page[PAGE_HEADER_LEN..].chunks_exact_mut(8);
+    let mut words = page[PAGE_HEADER_LEN..].as_chunks_mut::<8>().0.iter_mut();
     for id in length.iter().chain(ids) {
         let word = words
             .next()
             .ok_or(corrupt(span.start, "freelist longer than planned"))?;
-        word.copy_from_slice(&id.to_le_bytes());
+        *word = id.to_le_bytes();
     }
     words.for_each(|word| word.fill(0));
     Ok(())

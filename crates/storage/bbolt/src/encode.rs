@@ -40,7 +40,7 @@ pub(crate) fn leaf(
     let mut pos = entries.len() * ELEMENT_LEN;
     for (entry, element) in entries
         .iter()
-        .zip(table[PAGE_HEADER_LEN..].chunks_exact_mut(ELEMENT_LEN))
+        .zip(table[PAGE_HEADER_LEN..].as_chunks_mut::<ELEMENT_LEN>().0)
     {
         let len = entry.key_len as usize + entry.value_len as usize;
         element[0..4].copy_from_slice(&entry.flags.to_le_bytes());
@@ -72,7 +72,7 @@ pub(crate) fn branch(
     let mut pos = entries.len() * ELEMENT_LEN;
     for (entry, element) in entries
         .iter()
-        .zip(table[PAGE_HEADER_LEN..].chunks_exact_mut(ELEMENT_LEN))
+        .zip(table[PAGE_HEADER_LEN..].as_chunks_mut::<ELEMENT_LEN>().0)
     {
         let Child::Page(child) = entry.child else {
             return Err(corrupt(0, "child without a page"));

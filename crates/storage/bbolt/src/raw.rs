@@ -189,9 +189,8 @@ impl RawPage {
         };
         let count = usize::try_from(self.count()).unwrap_or(usize::MAX);
         let ids = self.bytes.get(start..).unwrap_or_default();
-        ids.chunks_exact(8)
-            .take(count)
-            .filter_map(|id| u64_at(id, 0))
+        let (ids, _) = ids.as_chunks();
+        ids.iter().take(count).map(|id| u64::from_le_bytes(*id))
     }
 
     /// Returns the fields of a meta page.

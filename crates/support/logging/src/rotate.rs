@@ -35,7 +35,7 @@ impl RotatingFile {
         }
         let file = open_append(&path)?;
         let size = file.metadata()?.len();
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if size > 0 {
             // A log need not be readable.
             let _ = File::open(&path).and_then(|file| file.read_at(&mut last, size - 1));
@@ -170,12 +170,11 @@ impl Backups {
             part.unwrap_or_default().to_string_lossy().into_owned()
         };
         Self {
-            dir: path.parent().map(Path::to_path_buf).unwrap_or_default(),
+            dir: path.parent().map_or_default(Path::to_path_buf),
             prefix: format!("{}-", text(path.file_stem())),
             suffix: path
                 .extension()
-                .map(|e| format!(".{}", text(Some(e))))
-                .unwrap_or_default(),
+                .map_or_default(|e| format!(".{}", text(Some(e)))),
             rotation,
             zone: if rotation.local_time {
                 TimeZone::system()

@@ -160,7 +160,7 @@ impl Metrics {
     /// Returns the port, the material and the Unix time of each series of
     /// `stele_tls_expiry_timestamp_seconds`.
     pub fn tls_expiries(&self) -> Vec<(String, String, i64)> {
-        self.tls.get().map(TlsMetrics::expiries).unwrap_or_default()
+        self.tls.get().map_or_default(TlsMetrics::expiries)
     }
 
     /// Adds `stele_build_info`. Must be called only once.

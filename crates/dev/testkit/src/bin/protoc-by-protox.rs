@@ -14,7 +14,7 @@ fn main() -> ExitCode {
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "-I" => includes.extend(args.next().map(PathBuf::from)),
-            "-o" => output = args.next().map(PathBuf::from).unwrap_or_default(),
+            "-o" => output = args.next().map_or_default(PathBuf::from),
             "--version" => {
                 println!("libprotoc 25.0");
                 return ExitCode::SUCCESS;

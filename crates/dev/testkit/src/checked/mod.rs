@@ -373,7 +373,7 @@ impl CheckedLoad {
         history.old_leaders_renew = self.shared.old_leaders_renew;
         report.violations.extend(check::check(&history));
         let reference = history.watch_logs.into_iter().next();
-        report.reference = reference.map(|log| log.changes).unwrap_or_default();
+        report.reference = reference.map_or_default(|log| log.changes);
         report
     }
 

@@ -141,7 +141,7 @@ pub fn measure(
     let endings = runtime.block_on(run_all(&target, loads));
     // This closes the connections that the loads have left open.
     drop(runtime);
-    let (mut errors, slowest) = modest.map(ModestClient::stop).unwrap_or_default();
+    let (mut errors, slowest) = modest.map_or_default(ModestClient::stop);
     let after = heap::settled(pid, budget.map(|budget| index + budget));
     let peak = sampler.stop();
     if after == 0 && !loads.contains(&Load::ReadersAcrossStop) {

@@ -59,7 +59,7 @@ impl Target {
     /// Returns the header line that authenticates an HTTP/1 request, or an empty string.
     pub(super) fn authorization(&self) -> String {
         let line = |token| format!("Authorization: {token}\r\n");
-        self.token.as_ref().map(line).unwrap_or_default()
+        self.token.as_ref().map_or_default(line)
     }
 }
 

@@ -172,10 +172,10 @@ impl Chain {
             self.authors
                 .extend(manifest.map(|manifest| manifest.member.0));
         }
-        let unknown_clock = self.head.map(|head| head.clock).unwrap_or_default();
+        let unknown_clock = self.head.map_or_default(|head| head.clock);
         self.head = Some(Head {
             name: *tip,
-            end: manifest.map(|manifest| manifest.end).unwrap_or_default(),
+            end: manifest.map_or_default(|manifest| manifest.end),
             clock: manifest.map_or(unknown_clock, |manifest| manifest.dating().clock),
             recipients: manifest.and_then(|manifest| manifest.recipients),
         });

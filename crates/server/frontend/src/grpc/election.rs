@@ -244,7 +244,7 @@ impl<F: Frontend> Services<F> {
     ) -> Result<Option<api::RawKv>, Status> {
         let mut last = leading.kv;
         let spec = WatchSpec {
-            key: last.as_ref().map(api::RawKv::key).unwrap_or_default(),
+            key: last.as_ref().map_or_default(api::RawKv::key),
             start_revision: recipe::revision(leading.header.as_ref()) + 1,
             ..WatchSpec::default()
         };

@@ -674,6 +674,10 @@ fn identify_method(parts: &Parts) -> Result<(Method, Encoding), Box<Response<Res
 }
 
 /// Builds the rejection of malformed headers. As in grpc-go, some also get an HTTP error status.
+#[expect(
+    clippy::unnecessary_box_returns,
+    reason = "it is the error of a small result"
+)]
 fn reject_headers(status: &Status) -> Box<Response<ResponseBody>> {
     let http = match status.code() {
         Code::Internal => StatusCode::BAD_REQUEST,
@@ -730,6 +734,10 @@ pub(super) fn finish(
 const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Builds a Trailers-Only response, which carries a status and no messages.
+#[expect(
+    clippy::unnecessary_box_returns,
+    reason = "it is the error of a small result"
+)]
 pub(super) fn status_response(result: &Status, http: StatusCode) -> Box<Response<ResponseBody>> {
     let mut response = Response::new(ResponseBody::default());
     *response.status_mut() = http;

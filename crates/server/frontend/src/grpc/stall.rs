@@ -42,7 +42,7 @@ impl StallCheck {
         Self {
             timer: Box::pin(sleep(CHECK_INTERVAL)),
             buffered: buffered as u64,
-            seen: body.map(Body::intake).unwrap_or_default(),
+            seen: body.map_or_default(Body::intake),
             silent_checks: 0,
             overtaken: (0, 0),
             running_checks: 0,
@@ -60,7 +60,7 @@ impl StallCheck {
         loop {
             ready!(self.timer.as_mut().poll(cx));
             self.timer.set(sleep(CHECK_INTERVAL));
-            let now = body.map(Body::intake).unwrap_or_default();
+            let now = body.map_or_default(Body::intake);
             let is_running = std::mem::replace(&mut self.seen.reads, now.reads) != now.reads;
             match self.is_stalled(buffered as u64, now).then(&demand) {
                 None | Some(Demand::None) => self.running_checks = 0,

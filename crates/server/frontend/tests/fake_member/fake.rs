@@ -1,5 +1,7 @@
 //! A fake member backed by in-memory lists, and a test server in front of it.
 
+#![expect(clippy::unused_async_trait_impl, reason = "the fake responds at once")]
+
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};

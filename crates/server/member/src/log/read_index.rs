@@ -178,11 +178,7 @@ impl PendingReads {
         let mut wakes = WakeBatch::default();
         let mut state = self.state.lock();
         state.closed = Some(error.clone());
-        let round = state
-            .round
-            .take()
-            .map(|round| round.waiters)
-            .unwrap_or_default();
+        let round = state.round.take().map_or_default(|round| round.waiters);
         let next = std::mem::take(&mut state.next);
         let confirmed = std::mem::take(&mut state.confirmed);
         for slot in round

@@ -70,10 +70,7 @@ impl Maintenance for Member {
             db_size_quota: self.space.quota.bytes(),
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.is_enabled(),
-                target_version: downgrade
-                    .target()
-                    .map(|v| v.to_string())
-                    .unwrap_or_default(),
+                target_version: downgrade.target().map_or_default(|v| v.to_string()),
             }),
         }
     }

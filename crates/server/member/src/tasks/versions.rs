@@ -146,9 +146,7 @@ async fn monitor_storage_version(member: Arc<Member>) {
 
 /// Returns the storage version for a response, or an empty string if it cannot be determined.
 pub(crate) fn storage_version_of(source: &dyn backend::Source) -> String {
-    membership::detect_storage_version(source)
-        .map(|version| version.to_string())
-        .unwrap_or_default()
+    membership::detect_storage_version(source).map_or_default(|version| version.to_string())
 }
 
 /// Migrates the storage version to the cluster version, one minor version at a time.

@@ -210,6 +210,6 @@ fn time(claims: &Map<String, Value>, name: &str) -> Option<Option<f64>> {
         None => Some(None),
         Some(value) => value
             .as_f64()
-            .map(|time| Some(time.trunc()).filter(|_| time != 0.0)),
+            .map(|time| (time != 0.0).then_some(time.trunc())),
     }
 }

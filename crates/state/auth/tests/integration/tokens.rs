@@ -533,8 +533,7 @@ fn options() {
     ] {
         let error = provider(text)
             .err()
-            .map(|error| error.to_string())
-            .unwrap_or_default();
+            .map_or_default(|error| error.to_string());
         assert_eq!(error, expected, "{text}");
     }
 }

@@ -39,8 +39,7 @@ impl Tree {
             });
         }
         let root = level.pop();
-        root.map(|root| Self::from_root(root.node))
-            .unwrap_or_default()
+        root.map_or_default(|root| Self::from_root(root.node))
     }
 
     /// Builds a tree from entries in ascending key order without duplicates.

@@ -196,8 +196,7 @@ impl Entry {
         let mut revisions = self
             .history
             .as_mut()
-            .map(|history| std::mem::take(&mut Arc::make_mut(history).revisions))
-            .unwrap_or_default();
+            .map_or_default(|history| std::mem::take(&mut Arc::make_mut(history).revisions));
         revisions.push(self.head);
         revisions
     }

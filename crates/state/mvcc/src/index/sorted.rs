@@ -87,8 +87,7 @@ impl<T: Keyed> Sorted<T> {
         };
         self.prefix = keyed
             .first()
-            .map(|first| first.key()[..prefix].into())
-            .unwrap_or_default();
+            .map_or_default(|first| first.key()[..prefix].into());
         self.heads.clear();
         self.heads
             .extend(self.items.iter().take(T::SKIP).map(|_| 0));

@@ -72,7 +72,7 @@ fn hash_and_deletions_from_the_index_equal_those_of_a_scan() {
         }
         results
     });
-    assert!(from_index == scanned);
+    assert_eq!(from_index, scanned);
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn defrag_leaves_no_holes_between_large_values() {
     backend.defrag().unwrap();
     let free = backend.size() - backend.size_in_use();
     assert!(free < 300_000, "{free} bytes are free");
-    assert!(content(&backend) == before);
+    assert_eq!(content(&backend), before);
     drop((writer, backend));
     check_file(dir.path());
 }

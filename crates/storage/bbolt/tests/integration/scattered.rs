@@ -98,7 +98,7 @@ fn scans_and_lookups_touch_only_the_pages_that_they_need() {
             let mut cursor = tx.bucket(b"key").unwrap().unwrap().cursor();
             let mut item = cursor.first().unwrap();
             for key in &keys {
-                assert!(item == Some((&key[..], Some(&VALUE[..]))));
+                assert_eq!(item, Some((&key[..], Some(&VALUE[..]))));
                 item = cursor.next().unwrap();
             }
         });
@@ -109,7 +109,10 @@ fn scans_and_lookups_touch_only_the_pages_that_they_need() {
         tx.request(b"key", &keys.iter().map(with_len).collect::<Vec<_>>());
         let requested = bytes_read_by_this_thread();
         for key in &keys {
-            assert!(tx.get_without_read_ahead(b"key", key).unwrap() == Some(&VALUE[..]));
+            assert_eq!(
+                tx.get_without_read_ahead(b"key", key).unwrap(),
+                Some(&VALUE[..])
+            );
         }
         assert!(bytes_read_by_this_thread() - requested < leaf_bytes / 2);
     });
@@ -184,7 +187,7 @@ fn request_covers_the_whole_of_a_shared_leaf() {
         tx.request(b"key", &wanted.iter().map(with_len).collect::<Vec<_>>());
         let requested = bytes_read_by_this_thread();
         for key in &wanted {
-            assert!(tx.get_without_read_ahead(b"key", key).unwrap() == Some(value));
+            assert_eq!(tx.get_without_read_ahead(b"key", key).unwrap(), Some(value));
         }
         assert!(bytes_read_by_this_thread() - requested < first_pages / 2);
     });

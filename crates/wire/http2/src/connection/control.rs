@@ -137,7 +137,7 @@ impl<S: Service> Connection<S> {
             return Ok(());
         }
         self.settings_received = true;
-        for entry in payload.chunks_exact(6) {
+        for entry in payload.as_chunks::<6>().0 {
             let name = u16::from_be_bytes([entry[0], entry[1]]);
             let value = u32::from_be_bytes([entry[2], entry[3], entry[4], entry[5]]);
             self.setting(name, value)?;

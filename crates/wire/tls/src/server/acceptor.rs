@@ -334,12 +334,7 @@ impl ServerTls {
             .connection_config(&offer)
             .await
             .map_err(|text| Rejection::new(text).with_server_name(&name))?;
-        let verification = || {
-            verifier
-                .as_ref()
-                .map(|v| v.take_verification())
-                .unwrap_or_default()
-        };
+        let verification = || verifier.as_ref().map_or_default(|v| v.take_verification());
         match StartHandshake::from_parts(accepted, io)
             .into_stream(config)
             .await

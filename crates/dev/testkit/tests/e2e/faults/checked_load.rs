@@ -263,8 +263,8 @@ async fn downgrade(cluster: &Cluster) {
         version: "3.6".to_owned(),
     };
     let start = Instant::now();
-    for at in 0..cluster.servers.len() {
-        let mut clients = Clients::new(&cluster.servers[at].url());
+    for (at, server) in cluster.servers.iter().enumerate() {
+        let mut clients = Clients::new(&server.url());
         loop {
             let status = clients.maintenance.status(pb::StatusRequest {}).await;
             if status.is_ok_and(|status| status.into_inner().storage_version == "3.6.0") {
@@ -332,10 +332,10 @@ async fn five_members_survive_rolling_restart() {
     let load = CheckedLoad::start(&cluster, Config::default()).await;
     load.wait_for_responses(200).await;
     for _ in 0..repetitions(5) {
-        for at in 0..5 {
-            cluster.servers[at].stop();
+        for server in &mut cluster.servers {
+            server.stop();
             load.wait_for_responses(50).await;
-            cluster.servers[at].restart().unwrap();
+            server.restart().unwrap();
         }
         let leader = cluster.leader().await;
         for at in [(leader + 1) % 5, (leader + 2) % 5] {

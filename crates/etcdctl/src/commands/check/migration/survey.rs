@@ -189,7 +189,7 @@ async fn server(access: &Access, connection: &Connection) -> Result<Server, Stri
         access.get(endpoint, "/metrics"),
     );
     // Without metrics, a Stele member counts as etcd, for which the checks are stricter.
-    let metrics = metrics.map(|response| response.body).unwrap_or_default();
+    let metrics = metrics.map_or_default(|response| response.body);
     let is_stele = metrics.contains("\netcd_server_go_version{server_go_version=\"rust");
     let v2 = if is_stele || release >= Release::WITHOUT_V2 {
         Ok(V2::Absent)

@@ -80,7 +80,7 @@ fn accept_key<B>(request: &Request<B>) -> Result<HeaderValue, Box<Reply>> {
     }
     let headers = request.headers();
     let key = headers.get(header::SEC_WEBSOCKET_KEY);
-    let key = key.map(HeaderValue::as_bytes).unwrap_or_default();
+    let key = key.map_or_default(HeaderValue::as_bytes);
     let is_key = STANDARD.decode(key).is_ok_and(|key| key.len() == 16);
     if !is_key || !has_token(headers, &header::SEC_WEBSOCKET_VERSION, "13") {
         return Err(handshake_error(StatusCode::BAD_REQUEST));
@@ -89,6 +89,10 @@ fn accept_key<B>(request: &Request<B>) -> Result<HeaderValue, Box<Reply>> {
         .map_err(|_| handshake_error(StatusCode::BAD_REQUEST))
 }
 
+#[expect(
+    clippy::unnecessary_box_returns,
+    reason = "it is the error of a small result"
+)]
 fn handshake_error(status: StatusCode) -> Box<Reply> {
     let mut reply = reply::error(status, status.canonical_reason().unwrap_or_default());
     let version = HeaderValue::from_static("13");

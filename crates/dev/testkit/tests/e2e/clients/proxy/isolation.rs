@@ -233,12 +233,12 @@ async fn a_stalled_watcher_leaves_the_shared_watch_and_misses_nothing() {
     let value = |number: u8| format!("{number}{}", "v".repeat(1 << 20));
     for number in 0..20 {
         clients.put("k", &value(number)).await.unwrap();
-        assert!(next_value(&mut reader).await == value(number));
+        assert_eq!(next_value(&mut reader).await, value(number));
     }
     let metrics = || testkit::web::get(&proxy.endpoint(), "/proxy/metrics").text();
     assert!(block_in_place(metrics).contains("etcd_grpc_proxy_watchers_coalescing_total 0"));
     for number in 0..20 {
-        assert!(next_value(&mut stalled).await == value(number));
+        assert_eq!(next_value(&mut stalled).await, value(number));
     }
     wait_for_watchers(&server, 1);
 }

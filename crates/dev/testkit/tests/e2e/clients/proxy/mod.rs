@@ -319,8 +319,8 @@ async fn proxy_hides_member_failures() {
     clients.grant(7, 60).await.unwrap();
     let mut written = Vec::new();
     let mut number = 0;
-    for at in 0..3 {
-        cluster.servers[at].kill();
+    for server in &mut cluster.servers {
+        server.kill();
         for _ in 0..10 {
             number += 1;
             let value = number.to_string();
@@ -330,7 +330,7 @@ async fn proxy_hides_member_failures() {
             }
             written.push(value);
         }
-        tokio::task::block_in_place(|| cluster.servers[at].restart()).unwrap();
+        tokio::task::block_in_place(|| server.restart()).unwrap();
     }
     let mut seen = Vec::new();
     let mut last = 0;

@@ -45,8 +45,8 @@ impl<'a> TestClient<'a> {
 
     fn tls(&self, pki: &Pki) -> ClientTls {
         let files = TlsFiles {
-            cert: self.pair.map(|pair| pair.cert.clone()).unwrap_or_default(),
-            key: self.pair.map(|pair| pair.key.clone()).unwrap_or_default(),
+            cert: self.pair.map_or_default(|pair| pair.cert.clone()),
+            key: self.pair.map_or_default(|pair| pair.key.clone()),
             trusted_ca: pki.ca.clone(),
             ..TlsFiles::default()
         };
