@@ -215,7 +215,6 @@ async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
     );
     if !matches!(end, StreamEnd::Eof) {
         link.activity.deactivate("read", &kind.to_string(), &error);
-        link.shared.observer.receive_failed(link.id);
     }
 }
 

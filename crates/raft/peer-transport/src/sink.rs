@@ -53,7 +53,7 @@ pub trait Observer: Send + Sync + 'static {
     fn received(&self, _from: u64, _bytes: usize) {}
     /// A message or snapshot was not sent (`peer_sent_failures_total`).
     fn send_failed(&self, _to: u64) {}
-    /// A stream broke, or incoming data could not be read (`peer_received_failures_total`).
+    /// A message was dropped, or a posted one could not be read (`peer_received_failures_total`).
     fn receive_failed(&self, _from: u64) {}
     /// The peer became active or inactive (`active_peers`, `disconnected_peers_total`).
     fn active(&self, _id: u64, _active: bool) {}

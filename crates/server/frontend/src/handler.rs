@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Version, header};
-use member_api::{Connection, Frontend};
+use member_api::{Connection, Frontend, presence};
 use net::{Handler, Incoming, Prepared};
 
 use crate::grpc::{ResponseBody, ResponseFuture, Services};
@@ -56,6 +56,22 @@ impl<F: Frontend> ClientHandler<F> {
         Self { mount, ..self }
     }
 
+    fn handle_http(
+        &self,
+        endpoints: &Arc<Endpoints<F>>,
+        request: Request<Incoming>,
+    ) -> ResponseFuture {
+        if let Some(mount) = &self.mount
+            && mount.serves(request.uri().path())
+        {
+            return self.handle_mounted(mount, request);
+        }
+        let endpoints = Arc::clone(endpoints);
+        let filter = Arc::clone(&self.filter);
+        let gateway = self.gateway.clone();
+        Box::pin(async move { endpoints.handle_client(request, &filter, gateway).await })
+    }
+
     fn handle_mounted(&self, mount: &Arc<dyn Mount>, request: Request<Incoming>) -> ResponseFuture {
         let Some(rejection) = self.filter.reject(&request) else {
             return Arc::clone(mount).handle(request);
@@ -102,15 +118,12 @@ impl<F: Frontend> Handler for ClientHandler<F> {
                 if let Some(remote) = self.remote {
                     request.extensions_mut().insert(remote);
                 }
-                if let Some(mount) = &self.mount
-                    && mount.serves(request.uri().path())
-                {
-                    return self.handle_mounted(mount, request);
+                let may_have_left = request.body().may_have_left();
+                let response = self.handle_http(endpoints, request);
+                match may_have_left {
+                    Some(flag) => Box::pin(presence::scope(flag, response)),
+                    None => response,
                 }
-                let endpoints = Arc::clone(endpoints);
-                let filter = Arc::clone(&self.filter);
-                let gateway = self.gateway.clone();
-                Box::pin(async move { endpoints.handle_client(request, &filter, gateway).await })
             }
             (None, None) => Box::pin(std::future::ready(reply::not_found())),
         }

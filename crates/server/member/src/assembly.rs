@@ -34,6 +34,7 @@ use crate::local_data::LocalData;
 use crate::log::{Log, LogParts};
 use crate::member::Pools;
 use crate::network::RaftTransport;
+use crate::propose::refused::RefusedWrites;
 use crate::rpc::inspect::Inspections;
 use crate::serving::Serving;
 use crate::snapshot::receive::SnapshotReceiver;
@@ -365,6 +366,7 @@ impl MemberParts<'_> {
             serving: raft.serving,
             local_data: raft.local_data,
             leadership: Leadership::default(),
+            refused_writes: RefusedWrites::default(),
         });
         Ok((member, state.machine))
     }

@@ -31,14 +31,23 @@ pub(crate) struct Leadership {
 struct Times {
     /// When this member was last elected.
     elected: Option<Instant>,
-    /// Number of leader changes since startup. Losing the leader is not counted.
+    /// Number of leader changes since startup. Losing the leader is not counted, but its return is.
     changes: u64,
-    /// While there is no leader, the last one and when it was lost.
-    lost: Option<(consensus::Leadership, Instant)>,
+    /// Set while there is no leader.
+    lost: Option<Loss>,
     /// A leader that this member followed, and that another has replaced without a loss of quorum.
     replaced: Option<consensus::Leadership>,
     /// While the log has uncommitted entries, the commit index and when it was first seen.
     awaiting_commit: Option<(u64, Instant)>,
+}
+
+/// The loss of a leader.
+#[derive(Clone, Copy, Debug)]
+struct Loss {
+    former: consensus::Leadership,
+    at: Instant,
+    /// Whether the leader was given up before the election timeout, which etcd would have awaited.
+    is_early: bool,
 }
 
 impl Leadership {
@@ -84,12 +93,20 @@ impl Member {
         if change.new_leader() {
             self.on_new_leader(change);
         } else if change.now.leader != change.before.leader {
-            self.leadership.lock().lost = Some((change.before, self.runtime.now()));
+            self.leadership.lock().lost = Some(self.loss_of(change.before));
             self.log.on_route_lost();
         }
         self.log.notify_availability();
         self.leases.wake_renewals();
         self.leadership.current.send_replace(change.now);
+    }
+
+    fn loss_of(&self, former: consensus::Leadership) -> Loss {
+        Loss {
+            former,
+            at: self.runtime.now(),
+            is_early: self.node().has_or_expects_leader(),
+        }
     }
 
     fn on_new_leader(&self, change: &LeadershipChange) {
@@ -99,10 +116,13 @@ impl Member {
         if leader == self.id {
             times.elected = Some(now);
         }
-        let (former, lost_at) = times.lost.take().unwrap_or((change.before, now));
-        let outage = now.saturating_duration_since(lost_at);
+        let loss = times.lost.take();
+        let loss = loss.unwrap_or_else(|| self.loss_of(change.before));
+        let former = loss.former;
+        let outage = now.saturating_duration_since(loss.at);
         // etcd would not have given up a leader that is back so soon.
-        let is_back = (former.leader, former.term) == (leader, change.now.term)
+        let is_back = loss.is_early
+            && (former.leader, former.term) == (leader, change.now.term)
             && outage < self.limits.election_timeout;
         times.changes += u64::from(!is_back);
         // A longer outage than one repeated election means that the quorum was lost.

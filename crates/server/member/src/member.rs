@@ -23,6 +23,7 @@ use crate::leases::Leases;
 use crate::local_data::LocalData;
 use crate::log::{Log, Read};
 use crate::peer_api::PeerService;
+use crate::propose::refused::RefusedWrites;
 use crate::rpc::inspect::Inspections;
 use crate::serving::Serving;
 use crate::space::Space;
@@ -44,6 +45,7 @@ pub struct Member {
     // The log.
     pub(crate) log: Log,
     pub(crate) leadership: Leadership,
+    pub(crate) refused_writes: RefusedWrites,
 
     // The replicated state, which only the applier writes.
     pub(crate) store: Arc<mvcc::Store>,
@@ -176,12 +178,14 @@ impl Member {
         Arc::new(PeerService(Arc::clone(self)))
     }
 
-    /// Fills in a response header, keeping the revision if the operation has set one.
+    /// Fills in a response header, keeping the revision and the term if the operation has set them.
     pub(crate) fn fill_header(&self, header: &mut Option<ResponseHeader>) {
         let header = header.get_or_insert_default();
         header.cluster_id = self.cluster_id;
         header.member_id = self.id;
-        header.raft_term = self.node().term();
+        if header.raft_term == 0 {
+            header.raft_term = self.log.applied_term();
+        }
         if header.revision == 0 {
             header.revision = self.store.current_revision();
         }

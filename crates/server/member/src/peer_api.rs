@@ -37,7 +37,7 @@ pub(crate) fn promote_error(error: &api::Error) -> PromoteError {
 
 impl peer_transport::PeerApi for PeerService {
     fn versions(&self) -> Versions {
-        let storage = membership::detect_storage_version(self.0.backend.as_ref());
+        let storage = membership::detect_storage_version(&self.0.backend.durable());
         Versions {
             server: self.0.release.to_string(),
             cluster: self.0.membership().version().map(|v| v.to_string()),

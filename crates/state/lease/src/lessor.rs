@@ -35,7 +35,7 @@ pub enum Renewal {
 /// Outcome of [`Lessor::time_to_live`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeToLive {
-    /// The remaining TTL in whole seconds; 0 while an expired lease awaits revocation.
+    /// The remaining TTL in seconds, rounded towards 0; negative while an expired lease awaits revocation.
     pub ttl: i64,
     /// The granted TTL in seconds.
     pub granted_ttl: i64,
@@ -310,8 +310,9 @@ impl Lessor {
     pub fn time_to_live(&self, id: i64, now: Duration) -> Result<TimeToLive, Error> {
         let primary = self.primary.as_ref().ok_or(Error::NotPrimary)?;
         let lease = self.table.get(id).ok_or(Error::NotFound)?;
-        let left = primary.expiry(lease).saturating_sub(now);
-        let ttl = i64::try_from(left.as_secs()).unwrap_or(i64::MAX);
+        let expiry = primary.expiry(lease);
+        let seconds = i64::try_from(expiry.abs_diff(now).as_secs()).unwrap_or(i64::MAX);
+        let ttl = if expiry < now { -seconds } else { seconds };
         Ok(TimeToLive {
             ttl,
             granted_ttl: lease.ttl,

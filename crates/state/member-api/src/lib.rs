@@ -6,7 +6,7 @@
 //! the responding member's cluster ID, member ID and term, and its current revision if the
 //! operation has none of its own.
 //!
-//! A dropped future means that the client is gone.
+//! A dropped future means that the client is gone. [`presence`] covers clients that only may be.
 
 mod audit;
 mod auth;
@@ -19,6 +19,7 @@ mod lease;
 mod maintenance;
 pub mod method;
 mod partial;
+pub mod presence;
 mod state;
 
 pub use apply::{Partial, Rest};

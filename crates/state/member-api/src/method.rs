@@ -127,6 +127,29 @@ methods! {
     HealthWatch = "grpc.health.v1.Health" / "Watch" ServerStream;
 }
 
+impl Method {
+    /// Returns whether etcd serves `request`, a message of this method, by proposing it to Raft.
+    /// Conf changes do not count, and neither do calls that begin with a linearizable read.
+    pub fn proposes(self, request: &dyn std::any::Any) -> bool {
+        match self {
+            Self::Txn => (request.downcast_ref()).is_some_and(|txn| !crate::is_read_only(txn)),
+            Self::Put
+            | Self::DeleteRange
+            | Self::Compact
+            | Self::LeaseGrant
+            | Self::LeaseRevoke
+            | Self::Alarm
+            | Self::Lock
+            | Self::Unlock
+            | Self::Campaign
+            | Self::Proclaim
+            | Self::Resign => true,
+            Self::Authenticate => false,
+            _ => self.info().service == Self::Authenticate.info().service,
+        }
+    }
+}
+
 /// Returns the error message for a path that matches no method.
 pub fn unknown(path: &str) -> String {
     let Some((service, method)) = path

@@ -64,11 +64,11 @@ pub struct MemberProgress {
 pub struct Gauges {
     /// Leader changes seen since startup.
     pub leader_changes: u64,
-    /// Index of the last committed entry.
+    /// Index of the last committed entry that the WAL has synced.
     pub committed: u64,
     /// Index of the last applied entry.
     pub applied: u64,
-    /// Proposals that wait for their result.
+    /// Requests that were proposed to a leader and wait for their result.
     pub proposals_pending: u64,
     /// The backend quota in bytes; negative means unlimited.
     pub quota_bytes: i64,
@@ -107,6 +107,8 @@ pub enum Entrant {
         remaining: Option<Duration>,
         /// Whether the method is Range.
         is_range: bool,
+        /// Whether the call would be proposed, and its failure so counts as that of a proposal.
+        is_proposal: bool,
     },
     /// A JSON call. Only a member that has had no leader since its start refuses it.
     Json,

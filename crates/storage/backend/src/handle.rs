@@ -171,6 +171,17 @@ impl Backend {
         self.pin_latest(bucket)
     }
 
+    /// Pins the state of the last commit, which a crash cannot undo. The view is for one short read,
+    /// and has no position.
+    pub fn durable(&self) -> View {
+        let frozen = Frozen {
+            batches: Vec::new(),
+            base: self.committed().base.clone(),
+            position: None,
+        };
+        View::new(Arc::new(frozen), None)
+    }
+
     fn committed(&self) -> Arc<Frozen> {
         self.shared.layers().frozen().clone()
     }

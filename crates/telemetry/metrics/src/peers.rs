@@ -111,7 +111,7 @@ impl Families {
             ),
             received_failures: counter(
                 "peer_received_failures_total",
-                "Failed attempts to read Raft messages from the peer.",
+                "Raft messages from the peer that were malformed, or dropped because of overload.",
                 "From",
             ),
             round_trip: factory.histogram_vec(

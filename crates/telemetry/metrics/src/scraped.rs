@@ -34,7 +34,7 @@ impl ScrapedGauges {
             is_learner: server("is_learner", "1 on a learner, 0 on a voting member."),
             leader_changes: factory.counter(
                 "etcd_server_leader_changes_seen_total",
-                "Times that this member has learned of a new leader.",
+                "Times that this member has learned of a new leader, or found one after having none.",
             ),
             events: factory.counter(
                 "etcd_debugging_mvcc_events_total",
@@ -112,7 +112,7 @@ fn plain_gauges(factory: &MetricFactory<'_>) -> Vec<PlainGauge> {
     let table: [Row; 15] = [
         (
             "server_proposals_committed_total",
-            "Index of the last Raft entry that this member knows to be committed.",
+            "Index of the last committed Raft entry that this member has on its disk.",
             |g| g.committed as i64,
         ),
         (
@@ -122,7 +122,7 @@ fn plain_gauges(factory: &MetricFactory<'_>) -> Vec<PlainGauge> {
         ),
         (
             "server_proposals_pending",
-            "Requests proposed by this member that await their result.",
+            "Requests that this member has proposed to a leader, and that await their result.",
             |g| g.proposals_pending as i64,
         ),
         (

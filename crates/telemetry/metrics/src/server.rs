@@ -60,7 +60,7 @@ impl ServerMetrics {
         Self {
             proposals_failed: counter(
                 "proposals_failed_total",
-                "Proposals of this member that timed out.",
+                "Writes at this member that timed out, were refused, or were abandoned by their clients.",
             ),
             read_indexes_failed: counter(
                 "read_indexes_failed_total",

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -39,6 +40,14 @@ impl Incoming {
     pub fn set_blocking(&self) {
         if let Self::Http1(_, activity) = self {
             activity.set_blocking();
+        }
+    }
+
+    /// Returns a flag that is set while an HTTP/1 client may have given up, although its call continues.
+    pub fn may_have_left(&self) -> Option<Arc<AtomicBool>> {
+        match self {
+            Self::Http1(_, activity) => Some(activity.may_have_left()),
+            Self::Http2(_) => None,
         }
     }
 }

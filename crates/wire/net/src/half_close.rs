@@ -2,8 +2,8 @@
 //!
 //! A client that half-closes after its request, as `printf … | nc` does, is indistinguishable from
 //! one that has disconnected until the server writes. Ordinary calls therefore continue if the input
-//! ends together with the request. A client that closes later has given up, and its write must not be
-//! proposed any more. Blocking calls (locks, campaigns, watches, waits for a leader) are canceled
+//! ends together with the request, but the client is marked as one that may have left. A client that
+//! closes later has given up. Blocking calls (locks, campaigns, watches, waits for a leader) are canceled
 //! either way.
 
 use std::collections::VecDeque;
@@ -34,6 +34,8 @@ const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 pub struct Activity {
     calls: AtomicUsize,
     blocking: AtomicBool,
+    /// Whether the input has ended, or its end would be hidden behind pipelined data.
+    may_have_left: Arc<AtomicBool>,
 }
 
 impl Activity {
@@ -41,6 +43,10 @@ impl Activity {
     pub(super) fn call(self: &Arc<Self>) -> OpenCall {
         self.calls.fetch_add(1, Ordering::Relaxed);
         OpenCall(Arc::clone(self))
+    }
+
+    pub(super) fn may_have_left(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.may_have_left)
     }
 
     /// Marks the current call as one that may wait indefinitely.
@@ -181,6 +187,8 @@ impl HalfCloseDetector {
                 self.timeout = Some(Box::pin(tokio::time::sleep(HALF_CLOSED_TIMEOUT)));
             }
         }
+        let is_in_doubt = self.timeout.is_some() || !self.read_ahead.is_empty();
+        (self.activity.may_have_left).store(is_in_doubt, Ordering::Relaxed);
         let Some(timeout) = &mut self.timeout else {
             return Ok(());
         };

@@ -44,6 +44,7 @@ impl Call {
         (self.has_version && !is_local(&self.request)).then(|| Entrant::Retrying {
             remaining: self.ends_at.map(|end| Duration::from_micros(end - now)),
             is_range: !self.request.is_write(),
+            is_proposal: self.request.is_write(),
         })
     }
 }

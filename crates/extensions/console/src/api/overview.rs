@@ -113,7 +113,6 @@ impl<F: Frontend> Console<F> {
             let files = vitals.flat_map(|vitals| &mut vitals.certificates);
             files.for_each(|file| file.path.clear());
         }
-        let raft = self.member.raft_status();
         let facts = Facts {
             id: self.sources.view.id,
             leader: self.leader().await,
@@ -147,7 +146,7 @@ impl<F: Frontend> Console<F> {
             "stele_version": self.options.version,
             "stele_commit": self.options.commit,
             "cluster_version": self.member.versions().cluster,
-            "term": raft.term,
+            "term": self.member.header().raft_term,
             "revision": facts.revision,
             "compacted": facts.compacted,
             "size": gauges.db_size,

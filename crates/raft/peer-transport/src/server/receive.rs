@@ -46,6 +46,7 @@ impl PeerServer {
             Ok(head) => head,
             Err(error) => {
                 tracing::warn!("local-member-id" = %local, "remote-snapshot-sender-id" = "0", error, "failed to decode Raft message");
+                shared.observer.receive_failed(0);
                 shared.observer.snapshot_rejected();
                 let text = format!("failed to decode raft message ({error})");
                 return reply::error(StatusCode::BAD_REQUEST, &text);

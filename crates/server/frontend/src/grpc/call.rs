@@ -209,7 +209,7 @@ impl Call {
     }
 
     /// Describes a call that began at `started`, if it may be refused early.
-    pub fn entrant(&self, started: Instant) -> Option<Entrant> {
+    pub fn entrant(&self, started: Instant, is_proposal: bool) -> Option<Entrant> {
         if self.head.is_json {
             return Some(Entrant::Json);
         }
@@ -218,6 +218,7 @@ impl Call {
                 .timeout
                 .map(|timeout| timeout.saturating_sub(started.elapsed())),
             is_range: self.method == Method::Range,
+            is_proposal,
         })
     }
 

@@ -196,7 +196,7 @@ impl<F: Frontend> Services<F> {
         let kind = call.method.info().kind;
         let needs = Needs::of_stream(call.method);
         let is_held = kind != Kind::Unary && needs == Needs::Cluster;
-        let entrant = call.entrant(Instant::now()).filter(|_| is_held)?;
+        let entrant = call.entrant(Instant::now(), false).filter(|_| is_held)?;
         if kind == Kind::ServerStream && call.is_from_grpc_library() {
             // A second refusal fails the call, so it waits out the start, but keeps some time for its retry.
             let rest = START_PERIOD.saturating_sub(self.created.elapsed());
@@ -431,7 +431,7 @@ impl<F: Frontend> Services<F> {
         self.check_member_state(call, needs, "unary")?;
         if needs == Needs::Cluster
             && !self.member.can_serve()
-            && let Some(entrant) = call.entrant(tally.started())
+            && let Some(entrant) = call.entrant(tally.started(), call.method.proposes(&request))
             && !(self.member.is_ready(false) && is_local(&request))
         {
             let held = erase(self.member.hold_or_refuse(entrant)).await;

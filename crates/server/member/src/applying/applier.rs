@@ -192,7 +192,7 @@ impl Applier {
                 }
                 Err(fatal) => return Err(fatal),
             }
-            self.observe(&entry);
+            self.finish_entry(&entry);
             self.snapshots.add_entry(entry.data.len());
             last = Some(entry.index);
             count += 1;
@@ -206,7 +206,9 @@ impl Applier {
         Ok(ControlFlow::Continue(()))
     }
 
-    pub fn observe(&self, entry: &Entry) {
+    /// Publishes the term of an entry that has been applied, and shows the entry to the observer.
+    pub fn finish_entry(&self, entry: &Entry) {
+        self.member.log.publish_applied_term(entry.term);
         if let Some(observer) = &self.observer {
             observer.applied(&self.member, entry);
         }
@@ -258,6 +260,7 @@ impl Applier {
         if let Err(error) = self.snapshotter.release_db_before(metadata.index + 1) {
             tracing::warn!(%error, "failed to remove databases of earlier snapshots");
         }
+        self.member.log.publish_applied_term(metadata.term);
         self.announce_applied(metadata.index, &mut WakeBatch::default());
         self.member.node().applied(metadata.index);
         self.member.signals.cluster_version.notify_one();

@@ -155,7 +155,7 @@ impl Applier {
 
     /// Finishes the paused entry, and continues with the backlog.
     fn resume(&mut self, pause: Pause) -> Result<ApplyFlow, Fatal> {
-        self.observe(&pause.entry);
+        self.finish_entry(&pause.entry);
         self.finish_batch(pause.entry.index, &mut WakeBatch::default());
         for batch in pause.backlog {
             if self.apply_batch(batch)?.is_break() {

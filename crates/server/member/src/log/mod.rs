@@ -40,6 +40,7 @@ pub(crate) struct Log {
     reads: Arc<ReadRounds>,
     route: Route,
     applied: AtomicU64,
+    applied_term: AtomicU64,
     baseline: Baseline,
 
     // The surroundings.
@@ -79,6 +80,7 @@ impl Log {
             reads,
             route: Route::default(),
             applied: AtomicU64::new(parts.applied),
+            applied_term: AtomicU64::new(0),
             baseline: parts.baseline,
             serving: parts.serving,
             limits: parts.settings.limits,
@@ -101,6 +103,20 @@ impl Log {
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
+    }
+
+    /// Returns the term of the last applied entry, or 0 before the first. Responses report this term,
+    /// because clients such as Patroni conclude from it that the member has the writes of all earlier ones.
+    pub fn applied_term(&self) -> u64 {
+        self.applied_term.load(Ordering::Acquire)
+    }
+
+    /// Sets the term of the last applied entry.
+    pub fn publish_applied_term(&self, term: u64) {
+        // Every response reads this cache line, so it is written only when the term changes.
+        if self.applied_term() != term {
+            self.applied_term.store(term, Ordering::Release);
+        }
     }
 
     /// Sets the applied index, and then wakes the reads that have waited for it.

@@ -131,14 +131,14 @@ impl Pending {
         self.shards[id as usize % SHARD_COUNT].lock()
     }
 
-    /// Registers a proposal before it is submitted with the returned hand-off.
+    /// Registers a proposal before it is submitted with `handoff`.
     pub fn register(
         &self,
         id: u64,
         proposed: Proposed,
+        handoff: &Handoff,
         now: Instant,
-    ) -> (Wait<Completion>, Handoff) {
-        let handoff = Handoff::default();
+    ) -> Wait<Completion> {
         let (slot, wait) = Slot::new();
         let mut shard = self.shard(id);
         if let Some(error) = &shard.closed {
@@ -146,7 +146,7 @@ impl Pending {
                 Completion::unapplied(error.clone()),
                 &mut WakeBatch::default(),
             );
-            return (wait, handoff);
+            return wait;
         }
         while let Some(&(_, oldest)) = shard.started.front() {
             if shard.requests.contains_key(&oldest) {
@@ -161,7 +161,7 @@ impl Pending {
             slot,
         };
         shard.requests.insert(id, entry);
-        (wait, handoff)
+        wait
     }
 
     /// Removes and returns the decoded request and the waiter, if this member proposed the entry.
@@ -260,14 +260,21 @@ impl Pending {
         }
     }
 
-    /// Returns the requests of `term` whose callers still wait, oldest first, for a second proposal.
-    /// Their first copies must be unable to commit. Conf changes are left out, because they were
-    /// checked against the cluster of that term.
-    pub fn release_taken_in(&self, term: u64) -> Vec<Proposal> {
+    /// Returns the requests of `term` whose callers still wait and whose start `is_recent`, oldest
+    /// first, for a second proposal. Their first copies must be unable to commit. Conf changes are left
+    /// out, because they were checked against the cluster of that term.
+    pub fn release_taken_in(
+        &self,
+        term: u64,
+        is_recent: impl Fn(Instant) -> bool,
+    ) -> Vec<Proposal> {
         let mut proposals = Vec::new();
         for shard in &self.shards {
-            for (id, entry) in &shard.lock().requests {
-                if let Proposed::Request(data, _) = &entry.proposed
+            let shard = shard.lock();
+            for (started, id) in &shard.started {
+                if is_recent(*started)
+                    && let Some(entry) = shard.requests.get(id)
+                    && let Proposed::Request(data, _) = &entry.proposed
                     && entry.handoff.release(term)
                 {
                     proposals.push(Proposal {
@@ -298,9 +305,16 @@ impl Pending {
         }
     }
 
-    /// Returns the number of pending requests.
-    pub fn count(&self) -> usize {
-        self.shards.iter().map(|s| s.lock().requests.len()).sum()
+    /// Returns the number of requests that etcd would count as pending. That excludes conf changes,
+    /// and requests that wait for a leader.
+    pub fn count_submitted(&self, has_leader: bool) -> usize {
+        let is_submitted = |entry: &&Entry| {
+            matches!(entry.proposed, Proposed::Request(..))
+                && (has_leader || entry.handoff.is_claimed())
+        };
+        let count =
+            |shard: &Mutex<Shard>| shard.lock().requests.values().filter(is_submitted).count();
+        self.shards.iter().map(count).sum()
     }
 }
 
@@ -345,8 +359,8 @@ mod tests {
             let begin = Instant::now();
             let old = begin;
             let young = begin + Duration::from_secs(6);
-            let (slow, _) = pending.register(1, proposed(1, "a"), old);
-            let (_fast, _) = pending.register(17, proposed(17, "b"), young);
+            let slow = pending.register(1, proposed(1, "a"), &Handoff::default(), old);
+            let _fast = pending.register(17, proposed(17, "b"), &Handoff::default(), young);
             let limit = Duration::from_secs(7);
             pending.expire(begin + limit, limit, |started| {
                 assert_eq!(started, old);
@@ -355,7 +369,7 @@ mod tests {
             assert!(matches!(slow.await.outcome, Err(api::Error::Timeout)));
             assert!(pending.take_request(1, &put(1, "a").0).is_none());
             assert!(pending.take_request(17, &put(17, "b").0).is_some());
-            assert_eq!(pending.count(), 0);
+            assert_eq!(pending.count_submitted(true), 0);
         });
     }
 
@@ -363,7 +377,8 @@ mod tests {
     fn foreign_entry_with_same_id_does_not_complete_waiter() {
         block_on(async {
             let pending = Pending::default();
-            let (wait, _) = pending.register(5, proposed(5, "mine"), Instant::now());
+            let wait =
+                pending.register(5, proposed(5, "mine"), &Handoff::default(), Instant::now());
             assert!(pending.take_request(5, &put(5, "else").0).is_none());
             assert!(pending.take_request(5, &put(5, "longer").0).is_none());
             let change = membership::Change::Remove(3).encode(5);
@@ -379,8 +394,12 @@ mod tests {
             assert!(wait.await.outcome.is_ok());
 
             // A request does not match a pending conf change either.
-            let (wait, _) =
-                pending.register(6, Proposed::ConfChange(change.clone()), Instant::now());
+            let wait = pending.register(
+                6,
+                Proposed::ConfChange(change.clone()),
+                &Handoff::default(),
+                Instant::now(),
+            );
             assert!(pending.take_request(6, &put(6, "mine").0).is_none());
             assert!(pending.take_request(6, &change).is_none());
             assert!(pending.take_conf_change_waiter(6, &change).is_some());
@@ -392,13 +411,13 @@ mod tests {
     fn proposals_fail_after_stop() {
         block_on(async {
             let pending = Pending::default();
-            let (before, _) = pending.register(1, proposed(1, "a"), Instant::now());
+            let before = pending.register(1, proposed(1, "a"), &Handoff::default(), Instant::now());
             pending.fail_all(&api::Error::Stopped);
-            let (after, _) = pending.register(2, proposed(2, "a"), Instant::now());
+            let after = pending.register(2, proposed(2, "a"), &Handoff::default(), Instant::now());
             for wait in [before, after] {
                 assert!(matches!(wait.await.outcome, Err(api::Error::Stopped)));
             }
-            assert_eq!(pending.count(), 0);
+            assert_eq!(pending.count_submitted(true), 0);
         });
     }
 }

@@ -10,7 +10,7 @@ use api::raftpb::ConfChange;
 use apply::{Op, Request};
 use auth::AuthInfo;
 use consensus::{Handoff, Proposal};
-use metrics::{op_name, slowlog};
+use metrics::{Metrics, op_name, slowlog};
 use prost::Message as _;
 
 use super::ids::IdGenerator;
@@ -43,6 +43,26 @@ impl Drop for Withdrawal<'_> {
         // The caller's reservation of memory ends now, so its copies of the request must go too.
         if !self.is_complete {
             self.pending.reject(self.id, Error::ContextCanceled);
+        }
+    }
+}
+
+/// Counts a proposal as failed unless it is settled. As in etcd, that includes one whose caller leaves.
+struct Unsettled<'a>(Option<&'a Metrics>);
+
+impl Unsettled<'_> {
+    /// A request that is rejected when it is applied has not failed as a proposal.
+    fn settle(mut self, completion: &Completion) {
+        if completion.applied.is_some() || matches!(completion.outcome, Err(Error::Stopped)) {
+            self.0 = None;
+        }
+    }
+}
+
+impl Drop for Unsettled<'_> {
+    fn drop(&mut self) {
+        if let Some(metrics) = self.0 {
+            metrics.server.proposals_failed.inc();
         }
     }
 }
@@ -139,7 +159,9 @@ impl Log {
         }
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
-        let (wait, handoff) = self.pending().register(id, proposed, started);
+        let handoff = self.new_handoff();
+        let wait = self.pending().register(id, proposed, &handoff, started);
+        let unsettled = Unsettled(Some(&self.metrics));
         let submit = |handoff| {
             self.submit(Proposal {
                 id,
@@ -159,6 +181,7 @@ impl Log {
             self.submit_and_wait(id, data.len(), wait, handoff, submit)
                 .await
         };
+        unsettled.settle(&completion);
         if let Some(applied) = completion.applied {
             self.record_latency(began, started, synced, applied);
         }
@@ -169,9 +192,9 @@ impl Log {
     /// Proposes a conf change and waits until it is applied locally.
     pub async fn propose_conf_change(&self, change: &ConfChange) -> Outcome {
         let proposed = Proposed::ConfChange(change.encode_to_vec().into());
-        let (wait, handoff) = self
-            .pending()
-            .register(change.id, proposed, self.runtime.now());
+        let handoff = self.new_handoff();
+        let now = self.runtime.now();
+        let wait = self.pending().register(change.id, proposed, &handoff, now);
         let submit = |handoff| {
             let queued = self.node.propose_conf_change(change.clone(), handoff);
             queued.map_err(|_| Error::Stopped)
@@ -179,6 +202,15 @@ impl Log {
         let completion =
             self.submit_and_wait(change.id, change.encoded_len(), wait, handoff, submit);
         completion.await.outcome
+    }
+
+    /// Returns the hand-off for a proposal of the calling task.
+    fn new_handoff(&self) -> Handoff {
+        let Some(may_have_left) = member_api::presence::current() else {
+            return Handoff::default();
+        };
+        let term = self.has_route().then(|| self.node.term());
+        Handoff::for_doubtful_caller(may_have_left, term)
     }
 
     /// Submits the registered proposal `id` once there are a leader and room for it, and waits for
@@ -278,9 +310,6 @@ impl Log {
     }
 
     fn record_metrics(&self, name: &'static str, started: Instant, outcome: &Outcome) {
-        if is_timeout(outcome) || matches!(outcome, Err(Error::DeadlineExceeded)) {
-            self.metrics.server.proposals_failed.inc();
-        }
         // A request that is rejected at apply time still got a response. Only requests without one
         // count as failed.
         let responded = !matches!(

@@ -3,3 +3,4 @@
 pub(crate) mod orphans;
 pub(crate) mod overwritten;
 pub(crate) mod refusal;
+pub(crate) mod refused;

@@ -7,6 +7,11 @@
 //! along a log. Once an entry of a later term has committed, no further entry of the old term can. If
 //! the member has applied every entry up to that one and the write is still pending, its copy is
 //! therefore lost for good. A forwarded write has no such proof (see [`super::orphans`]).
+//!
+//! A client that has given up may have written a newer value at the successor, so its write must stay lost.
+//! A canceled call withdraws its write, and [`consensus::Handoff`] stops that of an HTTP/1 client that may
+//! have left. A partition can hide both signs, but deposes a leader only after an election timeout. Older
+//! writes therefore time out, as they would in etcd.
 
 use std::sync::Arc;
 
@@ -21,7 +26,9 @@ pub(crate) async fn propose_again(member: Arc<Member>, term: u64) {
     if member.runtime.timeout(limit, routed).await.is_none() {
         return;
     }
+    let is_recent = |started| member.runtime.since(started) < member.limits.election_timeout;
+    let proposals = log.pending().release_taken_in(term, is_recent);
     // One batch shares its messages, whereas one message for each write could overflow the stream.
     // If the node's queue is full, the writes time out, as they would in etcd after a change of leader.
-    let _ = log.node().propose(log.pending().release_taken_in(term));
+    let _ = log.node().propose(proposals);
 }

@@ -13,7 +13,7 @@ use crate::log::overload;
 
 /// A call is held for its remaining time divided by this.
 const HOLD_DIVISOR: u32 = 20;
-const MIN_HOLD: Duration = Duration::from_millis(100);
+pub(super) const MIN_HOLD: Duration = Duration::from_millis(100);
 const MAX_SHORT_HOLD: Duration = Duration::from_secs(1);
 /// The longest deadline that 100 short holds can reach. Before that, holds last up to the request timeout.
 const MAX_SHORT_DEADLINE: Duration = Duration::from_mins(1);
@@ -53,8 +53,11 @@ impl Member {
             Entrant::Retrying { remaining, .. } => hold(remaining, timeout),
             Entrant::Json => timeout.saturating_sub(self.now()).max(MAX_SHORT_HOLD),
         };
+        let attempt = self.begin_hold(entrant);
         let entered = self.runtime.timeout(limit, self.log.wait_until(may_enter));
-        entered.await.ok_or(match entrant {
+        let entered = entered.await;
+        attempt.end(entered.is_some());
+        entered.ok_or(match entrant {
             Entrant::Retrying { is_range: true, .. } => Error::Timeout,
             Entrant::Retrying { .. } => Error::DeadlineExceeded,
             Entrant::Json => Error::NoLeader,

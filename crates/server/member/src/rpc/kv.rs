@@ -33,6 +33,26 @@ macro_rules! expect_response {
 }
 pub(crate) use expect_response;
 
+/// A read in progress, and its start. As in etcd, it counts as slow even if its client gives up.
+struct UnfinishedRead<'a>(&'a Member, Instant);
+
+impl UnfinishedRead<'_> {
+    /// Returns the duration of a read that has a result, and leaves the counting to the caller.
+    fn finish(self) -> Duration {
+        let read = std::mem::ManuallyDrop::new(self);
+        read.0.runtime.since(read.1)
+    }
+}
+
+impl Drop for UnfinishedRead<'_> {
+    fn drop(&mut self) {
+        let Self(member, started) = *self;
+        if member.runtime.since(started) > member.limits.warning_apply {
+            member.metrics.server.slow_apply.inc();
+        }
+    }
+}
+
 impl Kv for Member {
     async fn begin_range(
         &self,
@@ -40,12 +60,13 @@ impl Kv for Member {
         request: pb::RangeRequest,
     ) -> Result<Partial<pb::RangeResponse>, api::Error> {
         let started = self.runtime.now();
+        let unfinished = UnfinishedRead(self, started);
         let read = || self.timed_range(caller, &request, started);
         let mut result = read().await;
         if result.as_ref().is_err_and(is_transient) {
             result = Box::pin(self.retry(read)).await;
         }
-        let took = self.runtime.since(started);
+        let took = unfinished.finish();
         let durations = &self.metrics.server.request_duration;
         durations.observe("Range", result.is_ok(), took.as_secs_f64());
         let expected = self.limits.warning_apply;
@@ -92,13 +113,13 @@ impl Kv for Member {
         request: pb::TxnRequest,
     ) -> Result<Partial<pb::TxnResponse>, api::Error> {
         let mut partial = if member_api::is_read_only(&request) {
-            let started = self.runtime.now();
+            let unfinished = UnfinishedRead(self, self.runtime.now());
             let read = || self.read_only_txn(caller, &request);
             let mut result = Box::pin(read()).await;
             if result.as_ref().is_err_and(is_transient) {
                 result = Box::pin(self.retry(read)).await;
             }
-            self.record_read_only_txn(self.runtime.since(started), &request, &result);
+            self.record_read_only_txn(unfinished.finish(), &request, &result);
             result?
         } else if self.log.baseline().is_old() {
             Box::pin(compat::txn_for_baseline(self, caller, request)).await?
@@ -252,7 +273,10 @@ impl Member {
         let readable_at = self.runtime.now();
         let check = || self.check_range(caller, request);
         let read = |info: Option<AuthInfo>| async move {
-            let partial = self.range_applied(request.clone()).await?;
+            // The header must not claim a term that begins during the read.
+            let term = self.log.applied_term();
+            let mut partial = self.range_applied(request.clone()).await?;
+            partial.response.header.get_or_insert_default().raft_term = term;
             self.auth.still_current(info.as_ref()).map(|()| partial)
         };
         let mut partial = self.read_permitted(check, read).await?;
@@ -413,7 +437,9 @@ impl Member {
             Ok(info)
         };
         let read = |info: Option<AuthInfo>| async move {
-            let response = self.txn_applied(request).await?;
+            let term = self.log.applied_term();
+            let mut response = self.txn_applied(request).await?;
+            response.response.header.get_or_insert_default().raft_term = term;
             let ranges = request.compare.len() + response.response.responses.len();
             self.metrics.mvcc.read(ranges);
             self.auth.still_current(info.as_ref()).map(|()| response)

@@ -39,6 +39,9 @@ impl Maintenance for Member {
     }
 
     fn status(&self) -> pb::StatusResponse {
+        let header = self.header();
+        // Read first, so that it never exceeds the commit index.
+        let applied = self.applied();
         let node = self.node().status();
         let mut errors = Vec::new();
         if node.leader == 0 {
@@ -56,17 +59,17 @@ impl Maintenance for Member {
         let membership = self.membership();
         let downgrade = membership.downgrade();
         pb::StatusResponse {
-            header: Some(self.header()),
+            header: Some(header),
             version: self.release.to_string(),
             db_size: self.backend.size() as i64,
             leader: node.leader,
-            raft_index: node.committed,
-            raft_term: node.term,
-            raft_applied_index: self.applied(),
+            raft_index: node.committable,
+            raft_term: header.raft_term,
+            raft_applied_index: applied,
             errors,
             db_size_in_use: self.backend.size_in_use() as i64,
             is_learner: membership.local().is_some_and(|member| member.is_learner),
-            storage_version: storage_version_of(self.backend.as_ref()),
+            storage_version: storage_version_of(&self.backend.durable()),
             db_size_quota: self.space.quota.bytes(),
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.is_enabled(),

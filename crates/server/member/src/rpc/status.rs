@@ -11,11 +11,13 @@ use crate::tasks::versions::storage_version_of;
 
 impl State for Member {
     fn header(&self) -> pb::ResponseHeader {
+        // The revision must be at least as new as the term.
+        let raft_term = self.log.applied_term();
         pb::ResponseHeader {
             cluster_id: self.cluster_id,
             member_id: self.id,
             revision: self.store.current_revision(),
-            raft_term: self.node().term(),
+            raft_term,
         }
     }
 
@@ -110,7 +112,7 @@ impl State for Member {
         Versions {
             server: self.release.to_string(),
             cluster: cluster.unwrap_or_default(),
-            storage: storage_version_of(self.backend.as_ref()),
+            storage: storage_version_of(&self.backend.durable()),
         }
     }
 
@@ -144,11 +146,13 @@ impl State for Member {
     fn gauges(&self) -> Gauges {
         let store = self.store.stats();
         let watch = self.hub.stats();
+        // Read first, so that it never exceeds the commit index.
+        let applied = self.applied();
         Gauges {
             leader_changes: self.leadership.changes(),
-            committed: self.node().status().committed,
-            applied: self.applied(),
-            proposals_pending: self.log.pending().count() as u64,
+            committed: self.node().status().committable,
+            applied,
+            proposals_pending: self.log.pending().count_submitted(self.has_leader()) as u64,
             quota_bytes: self.space.quota.bytes(),
             db_size: self.backend.size(),
             db_size_in_use: self.backend.size_in_use(),

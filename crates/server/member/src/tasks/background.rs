@@ -148,6 +148,7 @@ async fn expire_requests(member: Arc<Member>) {
             .log
             .pending()
             .expire(now, limit, |started| member.timeout_error(started));
+        member.count_refused_writes(now);
         member.log.expire_round(now);
         member.log.retest_route();
         member

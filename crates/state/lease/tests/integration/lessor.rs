@@ -176,7 +176,7 @@ fn timers_run_only_on_the_primary() {
 }
 
 #[test]
-fn remaining_ttl_is_rounded_down_and_never_negative() {
+fn remaining_ttl_is_rounded_towards_zero_and_negative_once_overdue() {
     let mut lessor = Lessor::new(2);
     let mut bucket = Bucket::default();
     lessor.promote(1, s(0), s(1));
@@ -191,7 +191,8 @@ fn remaining_ttl_is_rounded_down_and_never_negative() {
     assert_eq!(ttl(&lessor, 1), 9);
     assert_eq!(ttl(&lessor, 9999), 0);
     assert_eq!(ttl(&lessor, 10_000), 0);
-    assert_eq!(ttl(&lessor, 60_000), 0);
+    assert_eq!(ttl(&lessor, 10_999), 0);
+    assert_eq!(ttl(&lessor, 60_500), -50);
 }
 
 #[test]

@@ -242,8 +242,8 @@ impl Pair {
             match (lease.expiry, self.lessor.time_to_live(*id, now)) {
                 (None, got) => assert_eq!(got, Err(Error::NotPrimary)),
                 (Some(expiry), got) => {
-                    let left = expiry.saturating_sub(self.model.now) / 1000;
-                    assert_eq!(got.unwrap().ttl, left as i64);
+                    let left = (expiry as i64 - self.model.now as i64) / 1000;
+                    assert_eq!(got.unwrap().ttl, left);
                 }
             }
         }

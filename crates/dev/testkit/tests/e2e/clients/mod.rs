@@ -6,6 +6,7 @@ mod http_tools;
 mod java_jetcd;
 mod k8sish;
 mod node_etcd3;
+mod patroni;
 mod proxy;
 mod python_etcd3;
 mod python_etcd3gw;

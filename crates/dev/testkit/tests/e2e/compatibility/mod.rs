@@ -27,4 +27,5 @@ mod overload;
 mod signals;
 mod tls;
 mod tracing;
+mod unhealthy_members;
 mod wire;

@@ -4,7 +4,7 @@ mod acknowledged;
 mod broken_disks;
 mod checked_load;
 mod cleanups;
-mod corruption;
+pub(crate) mod corruption;
 mod disruptions;
 mod failpoints;
 mod hostile_clients;

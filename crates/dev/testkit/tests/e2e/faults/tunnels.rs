@@ -4,13 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::etcdserverpb::StatusRequest;
+use testkit::inject::links::Cut;
 use testkit::interop::{self, Version};
+use testkit::raw::http::{self, Connection, Until};
 use testkit::{Cluster, Server, need, own};
 
-use super::corruption::{clients, eventually, metric, put, status};
+use super::corruption::{clients, eventually, metric, put, status, value};
 
-/// Long enough that only an early election changes the leader, even on a busy machine.
-const LONG_TIMEOUT: &str = "--election-timeout=5000";
+/// Long enough that only an early election changes the leader, and that a write stays recent enough
+/// to be proposed again, even on a busy machine.
+const LONG_TIMEOUT: &str = "--election-timeout=20000";
 
 /// Starts a cluster that `first` leads.
 async fn start(first: PathBuf) -> Cluster {
@@ -38,6 +41,18 @@ async fn stop_tunnel(cluster: &Cluster, index: usize) {
     cluster.links().stop_tunnel(index, id).await;
 }
 
+fn pending(server: &Server) -> u64 {
+    metric(server, "etcd_server_proposals_pending")
+}
+
+/// Sends a put of the key `json` over HTTP/1.
+fn send_json_put(server: &Server) -> Connection {
+    let body = br#"{"key":"anNvbg=="}"#;
+    let mut connection = Connection::open(&server.endpoint());
+    connection.send(&http::request("POST", "/v3/kv/put", "", body));
+    connection
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
     let cluster = start(own::etcd()).await;
@@ -50,7 +65,16 @@ async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
     let read = tokio::spawn(async move { reader.revision().await });
     let write = tokio::spawn(async move { writer.put("awaited", "v").await });
     let abandoned = tokio::spawn(async move { leaver.put("abandoned", "v").await });
-    until(async || metric(leader, "etcd_server_proposals_pending") == 2).await;
+    let mut json = send_json_put(leader);
+    until(async || pending(leader) == 3).await;
+    // The server cannot tell this from a client that has given up.
+    let mut half_closed = send_json_put(leader);
+    half_closed.close_sending();
+    until(async || {
+        half_closed.receive(Duration::from_millis(1));
+        pending(leader) == 4 || half_closed.is_closed()
+    })
+    .await;
     abandoned.abort();
     abandoned.await.unwrap_err();
     // The member reads the cancellation before a later call on the same connection.
@@ -64,8 +88,35 @@ async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
 
     read.await.unwrap().unwrap();
     write.await.unwrap().unwrap();
+    let response = tokio::task::block_in_place(|| json.read_response(Until::End));
+    assert_eq!(response.status, 200);
     put(&mut clients(leader), "last", "v").await;
-    assert_eq!(clients(leader).revision().await.unwrap(), before + 2);
+    assert_eq!(clients(leader).revision().await.unwrap(), before + 3);
+}
+
+/// A partition that outlasts the election timeout may also have swallowed the client's cancellation.
+#[tokio::test(flavor = "multi_thread")]
+async fn write_at_a_partitioned_leader_does_not_overwrite_a_later_one() {
+    let cluster = Cluster::start_linked(&vec![own::etcd(); 3], &[]).await;
+    let old = cluster.leader().await;
+    let [leader, other] = [old, (old + 1) % 3].map(|at| &cluster.servers[at]);
+    let id = cluster.member_id(old).await;
+    leader.wait_storage_version();
+    cluster.links().isolate(old, id, Cut::Stall);
+    let mut writer = clients(leader);
+    let write = tokio::spawn(async move { writer.put("k", "older").await });
+    until(async || pending(leader) > 0 || write.is_finished()).await;
+    if status(leader).await.leader != id {
+        // On a slow machine, the member may have stepped down before it could append the write.
+        return;
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    until(async || ![0, id].contains(&status(other).await.leader)).await;
+    put(&mut clients(other), "k", "newer").await;
+    cluster.links().heal();
+
+    assert!(write.await.unwrap().is_err());
+    assert_eq!(value(leader, "k").await.unwrap(), "newer");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -111,6 +111,22 @@ async fn mixed_cluster_downgrades_to_3_6_and_upgrades_again() {
     assert_healthy(&cluster, 3).await;
 }
 
+/// Scripts replace the binary as soon as a status shows the lower storage version.
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_killed_once_it_shows_the_lower_version_starts_as_3_6() {
+    let old = need!(interop::etcd(Version::V36));
+    let mut server = Server::builder(own::etcd()).syncs().start().unwrap();
+    server.wait_storage_version();
+    let delay = Duration::from_millis(300);
+    server.syncs().delay("snap/db", delay);
+    let tool = server.etcdctl(own::etcdctl());
+    tool.ok(&["--command-timeout=60s", "downgrade", "enable", "3.6"]);
+    wait_for_storage_version(std::slice::from_ref(&server), "3.6.0").await;
+    server.kill();
+    server.syncs().clear();
+    server.restart_as(&old).unwrap();
+}
+
 /// The forced snapshot must not be skipped while another is being written: no later entry would
 /// trigger it again.
 #[test]

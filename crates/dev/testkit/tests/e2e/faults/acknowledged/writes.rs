@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use testkit::inject::links::Cut;
-use testkit::{Cluster, Server, own, wait};
+use testkit::{Cluster, Server, own, scrape, wait};
 use tonic::Code;
 
 use super::{clients, cluster, eventually, metric, put, until, until_leaderless, value};
@@ -17,12 +17,19 @@ async fn without_quorum() -> Cluster {
     cluster.servers[0].wait_storage_version();
     cluster.servers[1].kill();
     until_leaderless(&cluster.servers[0]).await;
-    until("no proposal", async || pending(&cluster.servers[0]) == 0).await;
     cluster
 }
 
+/// Returns the number of writes in progress. While they wait for a leader, they are no pending proposals.
 fn pending(server: &Server) -> u64 {
-    metric(server, "etcd_server_proposals_pending")
+    let metrics = scrape::scrape(&server.endpoint());
+    let count = |name: &str| {
+        let writes = metrics[name].samples.iter().filter(|((_, labels), _)| {
+            ["Put", "MemberUpdate"].contains(&labels["grpc_method"].as_str())
+        });
+        writes.map(|(_, count)| count).sum::<f64>()
+    };
+    (count("grpc_server_started_total") - count("grpc_server_handled_total")) as u64
 }
 
 /// Sends a put of the key `json` over HTTP/1.

@@ -21,7 +21,7 @@ const HEALTHY: &str = "healthy-value";
 const CORRUPTED: &str = "damaged-value";
 
 /// Repeats `attempt` until it succeeds.
-pub(super) async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+pub(crate) async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
         match attempt().await {
@@ -33,11 +33,11 @@ pub(super) async fn eventually<T, E: Debug>(mut attempt: impl AsyncFnMut() -> Re
 }
 
 /// Puts until it succeeds, since leadership may move.
-pub(super) async fn put(clients: &mut Clients, key: &str, value: &str) {
+pub(crate) async fn put(clients: &mut Clients, key: &str, value: &str) {
     eventually(async || clients.put(key, value).await).await;
 }
 
-pub(super) fn clients(server: &Server) -> Clients {
+pub(crate) fn clients(server: &Server) -> Clients {
     Clients::new(&server.url())
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn value(server: &Server, key: &str) -> Option<String> {
     pair.map(|pair| String::from_utf8_lossy(pair.value.as_ref()).into_owned())
 }
 
-pub(super) async fn status(server: &Server) -> pb::StatusResponse {
+pub(crate) async fn status(server: &Server) -> pb::StatusResponse {
     let request = pb::StatusRequest {};
     let response = eventually(async || clients(server).maintenance.status(request).await);
     response.await.into_inner()
@@ -73,7 +73,7 @@ async fn error_with(server: &Server, fragment: &str) -> String {
 }
 
 /// The sum of a metric's series.
-pub(super) fn metric(server: &Server, name: &str) -> u64 {
+pub(crate) fn metric(server: &Server, name: &str) -> u64 {
     let metrics = scrape::scrape(&server.endpoint());
     let sum = metrics
         .get(name)
