@@ -21,7 +21,7 @@ pub const HEX: Flag<bool> = Flag::switch("hex", "print keys and values as hexade
 pub const DIAL_TIMEOUT: Flag<Duration> = Flag::duration(
     "dial-timeout",
     Duration::from_secs(2),
-    "timeout for logging in, and if given, for how long snapshot save waits for its member; 0 disables it",
+    "timeout for logging in, and for how long snapshot save waits for its member (1m unless given); 0 disables it",
 );
 pub const COMMAND_TIMEOUT: Flag<Duration> = Flag::duration(
     "command-timeout",

@@ -243,16 +243,12 @@ impl Supervisor {
             // `self.control` has a sender, so the channel cannot close.
             match self.events.recv().unwrap_or(Event::Stop) {
                 // The client threads are gone, and the event that says why follows.
-                Event::Published | Event::Leaderless if self.control.abort.is_cancelled() => {}
+                Event::Published if self.control.abort.is_cancelled() => {}
                 Event::Published => {
                     self.serve_clients(server)?;
                     server.announce()?;
                     on_ready.inspect(|notify| notify());
                     self.status.send_replace(Status::Ready);
-                }
-                Event::Leaderless => {
-                    self.serve_clients(server)?;
-                    server.log_leaderless();
                 }
                 Event::Stop => return Ok(StopReason::Shutdown),
                 Event::Removed => {

@@ -8,7 +8,9 @@ use std::net::{TcpListener, TcpStream};
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use client::api::etcdserverpb::{MemberListRequest, MemberRemoveRequest, WatchCreateRequest};
+use client::api::etcdserverpb::{
+    MemberListRequest, MemberRemoveRequest, StatusRequest, WatchCreateRequest,
+};
 use client::{Client, Txn, get, put};
 use stele::{Builder, Cluster, Error, Server, StopReason};
 
@@ -35,6 +37,18 @@ async fn put_through_elections(client: &Client, key: &'static str) {
 
 fn host_port(url: &str) -> &str {
     url.strip_prefix("http://").unwrap()
+}
+
+#[tokio::test]
+async fn client_of_a_member_without_a_quorum_is_served_once_the_member_is_ready() {
+    let mut cluster = Cluster::start(2).await.unwrap();
+    cluster.members()[1].abort().await;
+    let client = cluster.restart(0).await.unwrap().client().await.unwrap();
+    let hasty = client.with_timeout(std::time::Duration::from_secs(3));
+    hasty.status(StatusRequest {}).await.unwrap_err();
+    cluster.restart(1).await.unwrap();
+    cluster.members()[0].ready().await.unwrap();
+    put_through_elections(&client, "k").await;
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use auth::AuthOp;
 use member::Member;
 use member_api::{Auth as _, Caller, Kv as _};
 
-use crate::clients::{Outcome, admit};
+use crate::clients::Outcome;
 use crate::node::{Flags, Process};
 use crate::script::{Action, InjectedBug, Script};
 use crate::world::World;
@@ -93,7 +93,6 @@ pub(crate) fn has_auth(process: &Process) -> bool {
 async fn probe(member: &Member, caller: &Caller, kind: u64) -> Result<bool, api::Error> {
     let is_write = kind == 0;
     let serializable = kind == 1;
-    admit(member, serializable).await?;
     if is_write {
         let request = pb::DeleteRangeRequest {
             key: "absent".into(),
@@ -154,7 +153,7 @@ impl World {
             let is_one_file = files.count() == 1 && users.has_user(APP);
             (!is_one_file).then_some("has enabled authentication without the users of one file")
         } else {
-            let is_early = process.listens && access.has_flag(member);
+            let is_early = process.serves && access.has_flag(member);
             is_early.then_some("serves clients before authentication is enabled")
         };
         if let Some(problem) = problem {
@@ -211,7 +210,7 @@ impl World {
                 access.revoked.contains(&number),
             ),
         };
-        let Some(process) = self.hosts[member].enter(self.now).filter(|it| it.listens) else {
+        let Some(process) = self.hosts[member].enter(self.now).filter(|it| it.serves) else {
             return;
         };
         process.request(|member| async move {

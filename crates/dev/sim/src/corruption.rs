@@ -115,7 +115,6 @@ impl World {
         match self.hosts[member].restore_log(copy) {
             Ok(false) => {}
             Ok(true) => {
-                self.hosts[member].acknowledged_index = 0;
                 self.operators.has_tampered = true;
                 self.operators.rolled_back.push(member);
                 self.report.old_logs += 1;

@@ -4,7 +4,6 @@
 use member_api::{Cluster as _, Maintenance as _, State as _};
 use primitives::Rng;
 
-use crate::clients::Outcome;
 use crate::node::Host;
 use crate::script::{Action, Script, Step};
 use crate::world::{Event, MS, World};
@@ -111,26 +110,6 @@ impl World {
         self.settle(member);
     }
 
-    /// Like [`World::call`], for a membership change that returns whether it has succeeded.
-    #[track_caller]
-    fn reconfigure<F>(
-        &mut self,
-        member: usize,
-        change: impl FnOnce(std::sync::Arc<member::Member>) -> F,
-    ) where
-        F: Future<Output = bool> + Send + 'static,
-    {
-        let Some(process) = self.serving(member) else {
-            return;
-        };
-        process.request(|member| {
-            let outcome = Outcome::Reconfigured(member.node().status().committed + 1);
-            let response = change(member);
-            async move { response.await.then_some(outcome) }
-        });
-        self.settle(member);
-    }
-
     /// Returns a voter that serves the cluster's data, preferring the leader.
     pub fn healthy_voter(&mut self) -> Option<usize> {
         let voters = self.oracle.conf_state().voters;
@@ -203,8 +182,8 @@ impl World {
         }
         let learner = host.as_learner();
         self.operators.additions += 1;
-        self.reconfigure(member, async move |member| {
-            member.add_member(learner).await.is_ok()
+        self.call(member, async move |member| {
+            let _ = member.add_member(learner).await;
         });
     }
 
@@ -224,8 +203,8 @@ impl World {
 
     /// Asks a member to remove the one with this ID.
     pub fn remove(&mut self, member: usize, id: u64) {
-        self.reconfigure(member, async move |member| {
-            member.member_remove(id).await.is_ok()
+        self.call(member, async move |member| {
+            let _ = member.member_remove(id).await;
         });
     }
 

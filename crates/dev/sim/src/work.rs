@@ -288,11 +288,7 @@ impl World {
             return;
         };
         match event {
-            member::Event::Leaderless => process.listens = true,
-            member::Event::Published => {
-                process.listens = true;
-                process.serves = true;
-            }
+            member::Event::Published => process.serves = true,
             member::Event::Removed if !process.scheduled.contains(&Work::Leave) => {
                 process.scheduled.push(Work::Leave);
                 self.schedule_work(member, Work::Leave, MS);

@@ -525,23 +525,18 @@ impl World {
     /// Returns the member's process if clients can use it. They avoid a diverged member until it
     /// has detected the divergence, because until then it serves wrong data, as etcd would.
     /// They also wait for the seeding, which their writes through a member without the flag would prevent.
-    pub fn listening(&mut self, member: usize) -> Option<&mut Process> {
+    pub fn serving(&mut self, member: usize) -> Option<&mut Process> {
         let needs_auth = self.access.is_some();
         let host = self
             .hosts
             .get_mut(member)
             .filter(|host| host.paused_until <= self.now)?;
         let is_usable = |process: &&mut Process| {
-            process.listens
+            process.serves
                 && (!needs_auth || has_auth(process))
                 && (!process.is_diverged() || process.member.condition().is_quarantined())
         };
         host.enter(self.now).filter(is_usable)
-    }
-
-    /// Like [`World::listening`], for a member that has also published itself.
-    pub fn serving(&mut self, member: usize) -> Option<&mut Process> {
-        self.listening(member).filter(|process| process.serves)
     }
 
     /// Returns the members that have a process.

@@ -39,6 +39,7 @@ pub mod server;
 pub mod signals;
 pub mod skip;
 pub mod third_party;
+pub mod unserved;
 pub mod wait;
 pub mod web;
 pub mod well_behaved;

@@ -87,6 +87,7 @@ pub struct Builder {
     secure_clients: bool,
     secure_peers: bool,
     failpoints: bool,
+    metrics_port: bool,
     /// The initial delay of syncs, if sync faults are enabled.
     sync_delay: Option<Duration>,
 }
@@ -110,6 +111,7 @@ impl Builder {
             secure_clients: false,
             secure_peers: false,
             failpoints: false,
+            metrics_port: false,
             sync_delay: None,
         }
     }
@@ -140,6 +142,12 @@ impl Builder {
     /// Enables the failpoint control endpoint; see [`crate::own::etcd_with_failpoints`].
     pub fn failpoints(mut self) -> Self {
         self.failpoints = true;
+        self
+    }
+
+    /// Adds a port for metrics and probes; see [`Server::metrics_endpoint`].
+    pub fn metrics_port(mut self) -> Self {
+        self.metrics_port = true;
         self
     }
 
@@ -226,6 +234,7 @@ impl Builder {
             client,
             peer,
             control: self.failpoints.then(Port::reserve),
+            metrics: self.metrics_port.then(Port::reserve),
             proxy_url: None,
             child: None,
             log_start: 0,
@@ -250,6 +259,7 @@ pub struct Server {
     client: Port,
     peer: Port,
     control: Option<Port>,
+    metrics: Option<Port>,
     proxy_url: Option<String>,
     child: Option<Child>,
 }
@@ -296,6 +306,15 @@ impl Server {
     /// Returns the `host:port` of the peer listener.
     pub fn peer_endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.peer.number())
+    }
+
+    /// Returns the `host:port` of the metrics listener.
+    ///
+    /// # Panics
+    /// If the server was started without [`Builder::metrics_port`].
+    pub fn metrics_endpoint(&self) -> String {
+        let port = self.metrics.as_ref().expect("a server with a metrics port");
+        format!("127.0.0.1:{}", port.number())
     }
 
     /// Returns the control for sync faults. It is effective only with [`Builder::syncs`].
@@ -587,6 +606,10 @@ impl Server {
             ));
         if let Some(control) = &self.control {
             command.env("GOFAIL_HTTP", format!("127.0.0.1:{}", control.number()));
+        }
+        if self.metrics.is_some() {
+            let endpoint = self.metrics_endpoint();
+            command.arg(format!("--listen-metrics-urls=http://{endpoint}"));
         }
         if !self.config.uses_discovery {
             command.arg(format!("--initial-cluster=m1={peers}://{PEER_ADDRESS}"));

@@ -53,7 +53,7 @@ impl InitialAuth {
     }
 
     /// Returns whether clients have to wait, as far as this member has applied the log.
-    pub fn is_pending(&self) -> bool {
+    fn is_pending(&self) -> bool {
         self.stage() != Stage::Done
     }
 

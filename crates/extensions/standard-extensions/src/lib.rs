@@ -61,8 +61,6 @@ pub struct Standard {
     pub limits: Option<Arc<PrefixLimits>>,
     /// Decides what follows a removal, if the member has `--auto-join`.
     pub auto_join: Option<Arc<AutoJoin>>,
-    /// Whether clients may have to wait until authentication is set up.
-    pub awaits_auth: bool,
 }
 
 /// Adds the extensions to a member.
@@ -130,17 +128,16 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
             host.reconfigure(),
         ))
     });
-    let awaits_auth = settings.seed.is_some_and(|seed| {
+    if let Some(seed) = settings.seed {
         let setup = host.auth_setup();
         let transfer = host.leader_transfer();
         let extension = InitialAuth::new(seed, host.view(), host.inspector(), setup, transfer);
-        host.add(extension).is_pending()
-    });
+        host.add(extension);
+    }
     Standard {
         defrag,
         backups,
         limits,
         auto_join,
-        awaits_auth,
     }
 }

@@ -34,9 +34,8 @@ impl Files<'_> {
                 other_voter,
             } => (cluster_id, members, may_have_run, other_voter),
         };
-        // The markers precede the WAL, which makes the next start an ordinary restart.
+        // The marker of a gap precedes the WAL, which makes the next start an ordinary restart.
         let run = self.plan(LogSurvey::New { has_run })?;
-        self.dirs.mark_unpublished(self.fs)?;
         let ids = Metadata {
             node_id: self.bootstrap.own(&members).id,
             cluster_id,

@@ -123,7 +123,6 @@ pub(crate) fn build(settings: Settings, logging: logging::Config) -> Config {
         integrity_report_only: s.flag(table::INTEGRITY_REPORT_ONLY),
         max_cores: s.unsigned(table::MAX_CORES),
         memory_budget_bytes: s.unsigned(table::MEMORY_BUDGET_BYTES),
-        serve_without_leader: s.flag(table::SERVE_WITHOUT_LEADER),
         ready_file: s.text(table::READY_FILE),
         update_peer_urls: false,
         name,

@@ -185,8 +185,6 @@ pub struct Config {
     pub max_cores: u64,
     /// `--memory-budget-bytes`; 0 means a share of the available memory.
     pub memory_budget_bytes: u64,
-    /// `--serve-without-leader`.
-    pub serve_without_leader: bool,
     /// `--ready-file`; empty means none.
     pub ready_file: String,
     /// Whether the member writes its advertised peer URLs to its record when it starts. Not a flag:

@@ -12,6 +12,10 @@ use crate::{Feature, Origin, Settings, table};
 pub(crate) const ADVERTISE_MISSING: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 
+const SERVE_WITHOUT_LEADER_REMOVED: &str = "--serve-without-leader=true is no longer supported, \
+    because a member that has not found a leader can have outdated data and permissions; remove the \
+    setting, and use --listen-metrics-urls for probes";
+
 /// Validates everything except the logging flags. Warnings go to `records`; the error is etcd's
 /// message.
 pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), String> {
@@ -57,6 +61,9 @@ pub(crate) fn validate(s: &Settings, records: &mut Vec<Record>) -> Result<(), St
     }
     if s.nanos(table::AUTO_COMPACT_ON_NOSPACE) < 0 {
         return Err("--auto-compact-on-nospace must not be negative".to_owned());
+    }
+    if s.flag(table::SERVE_WITHOUT_LEADER) {
+        return Err(SERVE_WITHOUT_LEADER_REMOVED.to_owned());
     }
     if s.text(table::NAME) == "default" {
         records.push(

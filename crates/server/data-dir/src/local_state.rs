@@ -40,8 +40,6 @@ pub struct LocalState {
     pub gap: Option<Gap>,
     /// See [`Marker::SnapshotAhead`].
     pub snapshot_ahead: Option<u64>,
-    /// See [`Marker::Unpublished`].
-    pub is_unpublished: bool,
     /// The record of `--auto-join`.
     pub join: Option<JoinRecord>,
     /// The forks in the log, oldest first.
@@ -95,7 +93,6 @@ impl DataDir {
             failed_entry: index(Marker::FailedEntry),
             gap: incomplete_log.transpose().map(gap),
             snapshot_ahead: index(Marker::SnapshotAhead),
-            is_unpublished: fs.exists(&self.marker(Marker::Unpublished)),
             join: JoinRecord::read(fs, self).ok().flatten(),
             forks: forks.unwrap_or_default(),
         }
@@ -122,11 +119,6 @@ impl DataDir {
     /// Records that a received database has applied `index`, which is ahead of its snapshot.
     pub fn mark_snapshot_ahead(&self, fs: &dyn Fs, index: u64) -> Result<(), Error> {
         self.write(fs, Marker::SnapshotAhead, index.to_string().as_bytes())
-    }
-
-    /// Records that the log is about to be created.
-    pub fn mark_unpublished(&self, fs: &dyn Fs) -> Result<(), Error> {
-        self.write(fs, Marker::Unpublished, b"")
     }
 
     /// Lets the member vote although it has not caught up.

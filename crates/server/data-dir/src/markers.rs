@@ -32,8 +32,8 @@ pub enum Marker {
     IncompleteLog,
     /// Index of a received database that was ahead of its snapshot, and so legitimately ahead of the log.
     SnapshotAhead,
-    /// The log was created here, and the member has not published itself since. Its data may be any
-    /// state of the cluster's history, even one in which an earlier member with its ID was running.
+    /// Written by releases up to 0.1.2, and never read. It is listed so that a restore does not take
+    /// it for data.
     Unpublished,
     /// The backup history that this directory's cluster writes to.
     BackupHistory,

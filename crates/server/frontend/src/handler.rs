@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Request, Version, header};
 use member_api::{Connection, Frontend, presence};
@@ -10,10 +9,6 @@ use net::{Handler, Incoming, Prepared};
 
 use crate::grpc::{ResponseBody, ResponseFuture, Services};
 use crate::http::{Endpoints, Filter, Gateway, Mount, drain, reply};
-
-/// Delay of new gRPC connections to a starting member. gRPC's `pick_first` tries another address every 250 ms, and
-/// stays with the first that responds. This lets it pass two such members, and is below a probe's timeout of 1 s.
-const STARTING_PREFACE_DELAY: Duration = Duration::from_millis(600);
 
 /// The handler of a client listener: gRPC over HTTP/2, and the endpoints over HTTP/1. Either may be
 /// absent (`--listen-client-http-urls`).
@@ -101,11 +96,6 @@ impl<F: Frontend> Handler for ClientHandler<F> {
 
     fn connected(&mut self, remote: SocketAddr) {
         self.remote = Some(remote);
-    }
-
-    fn preface_delay(&self) -> Option<Duration> {
-        let member = self.services.as_ref()?.member();
-        (!member.is_ready(false)).then_some(STARTING_PREFACE_DELAY)
     }
 
     fn handle(&self, mut request: Request<Incoming>) -> ResponseFuture {

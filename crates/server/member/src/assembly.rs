@@ -30,7 +30,6 @@ use crate::extension::{Extension, Host, Worker};
 use crate::files::Files;
 use crate::leadership::Leadership;
 use crate::leases::Leases;
-use crate::local_data::LocalData;
 use crate::log::{Log, LogParts};
 use crate::member::Pools;
 use crate::network::RaftTransport;
@@ -104,7 +103,6 @@ struct RunningRaft {
     node: Node,
     signals: Arc<Signals>,
     serving: Arc<Serving>,
-    local_data: LocalData,
     corruption: Corruption,
     applied: u64,
     wal_min_free_bytes: u64,
@@ -287,7 +285,6 @@ impl MemberParts<'_> {
             events: Arc::clone(&hooks) as Arc<dyn Events>,
         };
         let serving = Arc::<Serving>::default();
-        let local_data = LocalData::new(&raft.start, &raft.markers);
         let corruption = Corruption::new(
             raft.markers,
             &raft.start,
@@ -303,7 +300,6 @@ impl MemberParts<'_> {
             node,
             signals,
             serving,
-            local_data,
             corruption,
             applied,
             wal_min_free_bytes,
@@ -364,7 +360,6 @@ impl MemberParts<'_> {
             metrics: env.metrics,
             epoch,
             serving: raft.serving,
-            local_data: raft.local_data,
             leadership: Leadership::default(),
             refused_writes: RefusedWrites::default(),
         });

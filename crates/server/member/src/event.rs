@@ -7,8 +7,6 @@ use bootstrap::StartError;
 pub enum Event {
     /// The member's name and URLs are in the log, so it can serve clients.
     Published,
-    /// No leader was found in time, so the member serves the requests that need none.
-    Leaderless,
     /// The server's owner requests a shutdown.
     Stop,
     /// This member was removed from the cluster.

@@ -26,7 +26,6 @@ pub mod extension;
 mod files;
 mod leadership;
 mod leases;
-mod local_data;
 mod log;
 mod member;
 mod network;

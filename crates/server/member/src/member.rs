@@ -20,7 +20,6 @@ use crate::extension::{Extension, Extensions};
 use crate::files::Files;
 use crate::leadership::Leadership;
 use crate::leases::Leases;
-use crate::local_data::LocalData;
 use crate::log::{Log, Read};
 use crate::peer_api::PeerService;
 use crate::propose::refused::RefusedWrites;
@@ -59,7 +58,6 @@ pub struct Member {
 
     // The local state.
     pub(crate) serving: Arc<Serving>,
-    pub(crate) local_data: LocalData,
     pub(crate) corruption: Corruption,
     pub(crate) space: Arc<Space>,
     pub(crate) pools: Pools,

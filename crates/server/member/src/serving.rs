@@ -1,15 +1,9 @@
 //! Serving status, as reported to clients and health checks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use primitives::Mutex;
 use tokio::sync::watch;
-
-use crate::Member;
-
-/// How often a member that has not published itself checks for a leader.
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A member serves once its attributes are published, except while it is suspended or quarantined.
 #[derive(Debug)]
@@ -20,7 +14,6 @@ pub(crate) struct Serving {
     is_quarantined: AtomicBool,
     /// Whether the member is shutting down.
     pub is_stopping: AtomicBool,
-    published: watch::Sender<bool>,
     quarantined: watch::Sender<bool>,
     serves: watch::Sender<bool>,
 }
@@ -39,7 +32,6 @@ impl Default for Serving {
             is_published: AtomicBool::new(false),
             is_quarantined: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
-            published: watch::Sender::new(false),
             quarantined: watch::Sender::new(false),
             serves: watch::Sender::new(false),
         }
@@ -53,7 +45,6 @@ impl Serving {
         let serves = state.published && !state.suspended && !state.quarantined;
         self.serves.send_replace(serves);
         self.is_published.store(state.published, Ordering::Release);
-        self.published.send_replace(state.published);
         serves
     }
 
@@ -91,40 +82,10 @@ impl Serving {
         let _ = self.quarantined.subscribe().wait_for(|is| *is).await;
     }
 
-    /// Subscribes to whether the member's attributes are in the log.
-    pub fn published(&self) -> watch::Receiver<bool> {
-        self.published.subscribe()
-    }
-
     /// Subscribes to the status that the gRPC health service reports.
     pub fn subscribe(&self) -> watch::Receiver<bool> {
         self.serves.subscribe()
     }
-}
-
-/// Returns true once this member should serve clients without a leader: after two election
-/// timeouts, and once it has applied all entries that it knows to be committed. Returns false
-/// if the member publishes itself or stops first. With `needs_vote`, only a voter qualifies: a member
-/// that has replaced a lost volume would respond at a known address as if the keys were gone.
-pub(crate) async fn lacks_leader(member: &Member, needs_vote: bool) -> bool {
-    member
-        .runtime
-        .sleep(2 * member.limits.election_timeout)
-        .await;
-    while !member.is_stopping() && !member.serving.is_published() {
-        let status = member.node().status();
-        let is_voter = member
-            .membership()
-            .local()
-            .is_some_and(|own| !own.is_learner);
-        let qualifies = is_voter || !needs_vote;
-        let has_applied_all = member.applied() >= status.committed;
-        if status.leader == 0 && has_applied_all && qualifies {
-            return true;
-        }
-        member.runtime.sleep(LEADER_POLL_INTERVAL).await;
-    }
-    false
 }
 
 /// Returns the error of a quarantined member. Its code makes clients retry on another endpoint.

@@ -14,9 +14,6 @@ pub trait Auth: Sync {
     /// Checks a caller's permission for a request that the member does not check itself, that is,
     /// any method without a [`Caller`] parameter. A request whose response reveals keys or their
     /// names must use [`Auth::read_as`] instead.
-    ///
-    /// A member that does not know the cluster's users yet fails with [`Error::NoLeader`], which is
-    /// not a denial. Only [`Requirement::Overview`] is exempt.
     fn authorize(
         &self,
         caller: &Caller,

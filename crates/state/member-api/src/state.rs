@@ -98,20 +98,16 @@ pub struct Gauges {
     pub pending_events: u64,
 }
 
-/// A call that needs a quorum, from a client that tries another member if it is refused.
+/// A call that needs a quorum, from a client that tries another member if it is refused. Such clients
+/// send `client-api-version`, and retry as Go's does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entrant {
-    /// A call with `client-api-version`. Clients that send this header retry as Go's does.
-    Retrying {
-        /// The time until the call's deadline, if it has one.
-        remaining: Option<Duration>,
-        /// Whether the method is Range.
-        is_range: bool,
-        /// Whether the call would be proposed, and its failure so counts as that of a proposal.
-        is_proposal: bool,
-    },
-    /// A JSON call. Only a member that has had no leader since its start refuses it.
-    Json,
+pub struct Entrant {
+    /// The time until the call's deadline, if it has one.
+    pub remaining: Option<Duration>,
+    /// Whether the method is Range.
+    pub is_range: bool,
+    /// Whether the call would be proposed, and its failure so counts as that of a proposal.
+    pub is_proposal: bool,
 }
 
 /// The member state that gRPC services and HTTP endpoints check and report.
@@ -136,17 +132,6 @@ pub trait State {
     /// Returns whether this member is the leader.
     fn is_leader(&self) -> bool;
 
-    /// Returns whether the member has caught up enough since startup to serve requests. With
-    /// `_allow_leaderless`, its local data suffices while there is no leader.
-    fn is_ready(&self, _allow_leaderless: bool) -> bool {
-        true
-    }
-
-    /// Waits until the member is ready. Fails on a timeout.
-    fn wait_until_ready(&self) -> impl Future<Output = Result<(), Error>> + Send {
-        std::future::ready(Ok(()))
-    }
-
     /// Returns whether clients should leave because this member's log or apply is stuck while a quorum
     /// makes progress, or because its messages do not reach the leader.
     fn is_stuck(&self) -> bool {
@@ -158,7 +143,7 @@ pub trait State {
         false
     }
 
-    /// Returns whether the member is ready, has a leader and is not stuck.
+    /// Returns whether the member has a leader and is not stuck.
     fn can_serve(&self) -> bool {
         true
     }

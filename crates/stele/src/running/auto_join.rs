@@ -141,7 +141,6 @@ impl Removal {
 
     /// Responds to health checks until `wait` returns. The server must have stopped.
     pub fn idle(self, wait: impl FnOnce()) {
-        auto_join::log_idle();
         let fs = self.fs.as_ref();
         let metrics = TlsMetrics::default();
         let serving = ports::open(fs, &self.config, None, &self.dirs, &metrics).and_then(|ports| {
@@ -157,6 +156,7 @@ impl Removal {
         if let Err(error) = &serving {
             tracing::error!(%error, "failed to serve health checks");
         }
+        auto_join::log_idle();
         wait();
     }
 }

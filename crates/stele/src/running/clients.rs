@@ -38,7 +38,7 @@ pub(super) struct Shared<'a> {
 pub(super) struct Clients {
     /// Ports that are not served yet.
     waiting: Vec<ClientPort>,
-    /// Ports that are served, but are not logged until the member is ready.
+    /// Ports that are served, but not logged yet.
     unannounced: Vec<ServedPort>,
     sources: Sources,
 }
@@ -52,11 +52,8 @@ impl Clients {
         }
     }
 
-    /// Starts serving the ports. Later calls do nothing.
+    /// Starts serving the ports.
     pub fn serve(&mut self, server: &Shared<'_>) -> io::Result<()> {
-        if self.waiting.is_empty() {
-            return Ok(());
-        }
         let config = server.config;
         let activity = self.sources.reporter.activity();
         let settings = Settings {
@@ -101,6 +98,7 @@ impl Clients {
             )
             .with_gateway(gateway.clone())
             .with_mount(console.clone());
+            port.listener.listen().map_err(io::Error::other)?;
             self.unannounced.push(ServedPort::of(&port, traffic));
             server.threads.serve(port, handler, connection)?;
         }

@@ -10,7 +10,7 @@ use config::{Config, TlsConfig};
 use disk::Fs;
 use go_compat::Url;
 use metrics::TlsMetrics;
-use net::{Listener, Port, Security, SocketFile, Tls, address, listen};
+use net::{Listener, Port, Security, SocketFile, Tls, address, bind};
 use peer_transport::Dialer;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
 
@@ -46,6 +46,16 @@ pub(super) struct Ports {
     pub watched: Vec<ServerTls>,
     /// The bound port of each listen URL with port 0: peers, clients, HTTP clients, then metrics.
     pub chosen: Vec<u16>,
+}
+
+impl Ports {
+    /// Lets clients connect. As with etcd, they get no response until the member serves them.
+    pub fn listen_for_clients(&self) -> Result<(), StartError> {
+        let mut listeners = self.clients.iter().map(|client| &client.port.listener);
+        listeners
+            .try_for_each(Listener::listen)
+            .map_err(StartError::Failed)
+    }
 }
 
 /// A listener for peers.
@@ -88,7 +98,7 @@ impl Traffic {
 }
 
 /// Opens all ports and reads all certificates, before any of the member's data is touched. Peer
-/// ports come first, as in etcd.
+/// ports come first, as in etcd. Client ports refuse connections until [`Ports::listen_for_clients`].
 pub(super) fn open(
     fs: &dyn Fs,
     config: &Config,
@@ -297,7 +307,7 @@ impl PortOpener<'_> {
         let mut ports = Vec::new();
         for entry in group_by_address(&urls)? {
             let listener = self
-                .listen(entry.url, &entry.address)
+                .bind(entry.url, &entry.address)
                 .map_err(StartError::Failed)?;
             let security = match &tls {
                 Some(tls) if entry.plain && entry.tls => Security::Both(tls.clone()),
@@ -346,9 +356,15 @@ impl PortOpener<'_> {
     }
 
     fn listen(&mut self, url: &Url, address: &str) -> Result<Listener, String> {
+        let listener = self.bind(url, address)?;
+        listener.listen()?;
+        Ok(listener)
+    }
+
+    fn bind(&mut self, url: &Url, address: &str) -> Result<Listener, String> {
         // With SO_REUSEPORT, the kernel may choose a port that another server is listening on.
         let reuse_port = self.config.socket_reuse_port && !url.has_port_zero();
-        let listener = listen(url, address, reuse_port)?;
+        let listener = bind(url, address, reuse_port)?;
         if let Listener::Tcp(socket) = &listener
             && url.has_port_zero()
         {

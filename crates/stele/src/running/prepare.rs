@@ -60,6 +60,10 @@ impl Prepared {
         }
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
+        // With `--auto-join`, it is not known yet whether this process is a member.
+        if !configured.auto_join {
+            ports.listen_for_clients()?;
+        }
         process::connection_limit()?;
         telemetry::log(&configured);
         // Auto-join reads the directory, and may move it, before the bootstrap takes the lock.

@@ -23,7 +23,6 @@ use super::ports::{MetricsPort, PeerPort};
 use super::prepare::{Prepared, failed};
 use super::ready_file::ReadyFile;
 use super::reload::Reloader;
-use super::stand_in::{AWAITING_AUTH, AWAITING_PROMOTION, StandIn, Unready};
 use super::telemetry::{self, Tracing};
 use super::{Addresses, Options, peer_tls};
 
@@ -39,8 +38,6 @@ pub struct RunningServer {
     metrics: Arc<Metrics>,
     endpoints: Arc<Endpoints<Member>>,
     clients: Clients,
-    /// Serves the client ports until authentication is set up, and a joiner is promoted.
-    stand_in: Option<StandIn>,
     /// Unix socket files of peer ports, which are removed on drop.
     files: Vec<SocketFile>,
     reloader: Reloader,
@@ -83,7 +80,6 @@ impl RunningServer {
             events,
         };
         let (threaded, extensions) = start_member(&inputs, boot, record, seed)?;
-        let unready = extensions.unready();
         let audit_writer = extensions
             .audit
             .zip(audit_output)
@@ -105,8 +101,12 @@ impl RunningServer {
             config.request_timeout(),
             telemetry::debug_options(&config),
         );
-        endpoints.set_awaits_auth(extensions.awaits_auth);
-        let stand_in = unready.map(|why| StandIn::for_clients(&ports, why));
+        endpoints.set_starting(true);
+        // A promotion can take long, and a refused connection makes clients and proxies move on.
+        let auto_join = extensions.auto_join;
+        if !auto_join.as_deref().is_some_and(AutoJoin::awaits_promotion) {
+            ports.listen_for_clients()?;
+        }
         log_tls(&config, &ports);
         let auth = Arc::clone(threaded.member.auth_view());
         let mut server = Self {
@@ -118,13 +118,12 @@ impl RunningServer {
             metrics,
             endpoints,
             clients: Clients::new(ports.clients, extensions.sources),
-            stand_in: stand_in.transpose().map_err(failed)?,
             files: Vec::new(),
             reloader: Reloader::start(ports.watched, auth).map_err(failed)?,
             tracing,
             audit_writer,
             ready_file,
-            auto_join: extensions.auto_join,
+            auto_join,
             has_chosen_ports: !ports.chosen.is_empty(),
         };
         server
@@ -172,11 +171,9 @@ impl RunningServer {
         Ok(())
     }
 
-    /// Starts serving clients, once the member has published itself or has found no leader. Later
-    /// calls do nothing.
+    /// Starts serving clients, once the member has published itself.
     pub fn serve_clients(&mut self) -> io::Result<()> {
-        self.stand_in = None;
-        self.endpoints.set_awaits_auth(false);
+        self.endpoints.set_starting(false);
         self.clients.serve(&Shared {
             config: &self.config,
             member: &self.threaded.member,
@@ -199,14 +196,6 @@ impl RunningServer {
             Some(file) => file.write(&self.config.name, &self.threaded.member, &addresses),
             None => Ok(()),
         }
-    }
-
-    /// Logs that clients are served although the member is not ready.
-    pub fn log_leaderless(&self) {
-        tracing::warn!(
-            "election-timeout" = %go_compat::GoDuration(self.config.election_timeout),
-            "found no leader; serving clients with what needs none"
-        );
     }
 
     /// See [`AutoJoin::rejoins_after_removal`].
@@ -243,7 +232,6 @@ impl RunningServer {
         let config = self.config;
         log_shutdown(&config, "closing etcd server");
         drop(self.ready_file);
-        drop(self.stand_in);
         self.threads.stop(config.request_timeout());
         if let Some((_, running)) = self.tracing {
             running.stop();
@@ -283,21 +271,6 @@ struct Extensions {
     sources: console::Sources,
     auto_join: Option<Arc<AutoJoin>>,
     audit: Option<Arc<AuditLog>>,
-    awaits_auth: bool,
-}
-
-impl Extensions {
-    /// Returns why the client ports need a stand-in, if they do.
-    fn unready(&self) -> Option<Unready> {
-        if self
-            .auto_join
-            .as_deref()
-            .is_some_and(AutoJoin::awaits_promotion)
-        {
-            return Some(AWAITING_PROMOTION);
-        }
-        self.awaits_auth.then_some(AWAITING_AUTH)
-    }
 }
 
 /// Starts the member with its extensions.
@@ -322,7 +295,6 @@ fn start_member(
             .map(|audit| host.add(AuditLog::new(audit, host.view(), host.inspector())));
         Extensions {
             auto_join: standard.auto_join.clone(),
-            awaits_auth: standard.awaits_auth,
             sources: super::clients::sources(host, standard, audit.clone(), config),
             audit,
         }

@@ -1,8 +1,5 @@
-//! The ports of a process that runs no member: one that waits to join, or that was removed. Also the
-//! client ports of a member that waits for `--initial-auth-file` or for its promotion.
-//!
-//! Client ports speak only HTTP/1 meanwhile. A gRPC client that could connect would send its share
-//! of requests here, instead of to the running members.
+//! The peer and metrics ports of a process that runs no member: one that waits to join, was removed,
+//! or is in maintenance mode. Its client ports refuse connections, so that clients and proxies move on.
 
 use std::io;
 use std::sync::Arc;
@@ -16,31 +13,11 @@ use peer_transport::{Acceptor, PeerRuntime, PlainAcceptor};
 use tls::{ServerOptions, ServerTls};
 
 use super::peer_tls::TlsAcceptor;
-use super::ports::Ports;
+use super::ports::{MetricsPort, Ports};
 use super::reload::POLL_INTERVAL;
 
 /// How long a name lookup in progress may delay the end of the stand-in.
 const STOP_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// The bodies that say why a process is not ready: of `/health`, and of any other path.
-#[derive(Clone, Copy)]
-pub(super) struct Unready {
-    health: &'static str,
-    other: &'static str,
-}
-
-const NOT_A_MEMBER: Unready = Unready {
-    health: r#"{"health":"false","reason":"NOT A MEMBER"}"#,
-    other: "not a member of a cluster\n",
-};
-pub(super) const AWAITING_PROMOTION: Unready = Unready {
-    health: r#"{"health":"false","reason":"LEARNER"}"#,
-    other: "this learner has not been promoted yet\n",
-};
-pub(super) const AWAITING_AUTH: Unready = Unready {
-    health: r#"{"health":"false","reason":"AUTH NOT SET UP"}"#,
-    other: "authentication is not set up yet\n",
-};
 
 /// Serves duplicates of a server's listeners until it is dropped.
 pub(super) struct StandIn {
@@ -62,29 +39,9 @@ impl StandIn {
         Ok(stand_in)
     }
 
-    /// Starts serving health checks on the client and metrics ports.
+    /// Starts serving health checks on the metrics ports.
     pub fn serve_health(&self, ports: &Ports) -> io::Result<()> {
-        let clients = ports.clients.iter().map(|client| &client.port);
-        let all = clients.chain(ports.metrics.iter().map(|metrics| &metrics.port));
-        self.serve(ports, all, NOT_A_MEMBER)
-    }
-
-    /// Starts serving only health checks, and only on the client ports.
-    pub fn for_clients(ports: &Ports, unready: Unready) -> io::Result<Self> {
-        let runtime = PeerRuntime::start(1)?;
-        let stand_in = Self { runtime };
-        let clients = ports.clients.iter().map(|client| &client.port);
-        stand_in.serve(ports, clients, unready)?;
-        Ok(stand_in)
-    }
-
-    fn serve<'a>(
-        &self,
-        ports: &Ports,
-        served: impl Iterator<Item = &'a net::Port>,
-        unready: Unready,
-    ) -> io::Result<()> {
-        for port in served {
+        for MetricsPort { port, .. } in &ports.metrics {
             let acceptor: Arc<dyn Acceptor> = match port.security {
                 Security::Plain | Security::Both(_) => Arc::new(PlainAcceptor),
                 Security::Tls(_) => Arc::new(TlsAcceptor(self.http1_tls(ports)?)),
@@ -95,8 +52,7 @@ impl StandIn {
                     peer_transport::Listener::Unix(socket.listener().try_clone()?)
                 }
             };
-            let respond = move |path: &str, query: &str| health(path, query, unready);
-            self.runtime.stand_in(listener, acceptor, respond)?;
+            self.runtime.stand_in(listener, acceptor, health)?;
         }
         Ok(())
     }
@@ -104,7 +60,7 @@ impl StandIn {
     fn http1_tls(&self, ports: &Ports) -> io::Result<ServerTls> {
         let options = ServerOptions {
             http2: false,
-            ..ServerOptions::client()
+            ..ServerOptions::metrics()
         };
         let tls = ServerTls::new(&ports.client_files, &ports.protocol, options);
         let tls = tls.map_err(io::Error::other)?;
@@ -132,19 +88,21 @@ impl Drop for StandIn {
 }
 
 /// Responds as a process that is alive, so that no probe restarts it, but not ready.
-fn health(path: &str, query: &str, unready: Unready) -> RouteResponse {
+fn health(path: &str, query: &str) -> RouteResponse {
+    const NOT_A_MEMBER: &str = r#"{"health":"false","reason":"NOT A MEMBER"}"#;
     let is_liveness = query.split('&').any(|pair| pair == "serializable=true");
     let (status, body) = match path {
         "/health" if is_liveness => (StatusCode::OK, r#"{"health":"true","reason":""}"#),
-        "/health" => (StatusCode::SERVICE_UNAVAILABLE, unready.health),
+        "/health" => (StatusCode::SERVICE_UNAVAILABLE, NOT_A_MEMBER),
         _ if path == "/livez" || path.starts_with("/livez/") => (StatusCode::OK, "ok\n"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, unready.other),
+        _ => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "not a member of a cluster\n",
+        ),
     };
     let mut response = routes::respond(status, body);
-    let headers = response.headers_mut();
-    // Behind a TCP load balancer, the client's retry must be able to reach another member.
-    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-    // `etcd gateway` repeats the request at another member if it sees this.
-    headers.insert("x-stele-stand-in", HeaderValue::from_static("true"));
+    // The next probe must reach the member, if that has started by then.
+    let close = HeaderValue::from_static("close");
+    response.headers_mut().insert(header::CONNECTION, close);
     response
 }

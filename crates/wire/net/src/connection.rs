@@ -6,7 +6,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::{Request, Version};
 use http2::{PREFACE, Trace};
@@ -106,22 +106,6 @@ impl Options {
     }
 }
 
-/// A request extension that closes its HTTP/2 connection gracefully.
-#[derive(Clone, Debug)]
-pub struct Drain {
-    stop: CancellationToken,
-    connected: Instant,
-}
-
-impl Drain {
-    /// Sends GOAWAY if the connection has reached this `age`. Calls in progress continue.
-    pub fn start_if_older_than(&self, age: Duration) {
-        if self.connected.elapsed() >= age {
-            self.stop.cancel();
-        }
-    }
-}
-
 /// Serves a connection until it closes or, once `stop` is canceled, until its requests have
 /// finished.
 pub(super) async fn serve(
@@ -129,7 +113,7 @@ pub(super) async fn serve(
     security: Security,
     options: Options,
     handler: impl Handler,
-    mut stop: CancellationToken,
+    stop: CancellationToken,
     slot: Slot,
 ) {
     let trace = Trace::new(raw.ends().remote);
@@ -142,21 +126,12 @@ pub(super) async fn serve(
         return;
     };
     io.slot = Some(slot);
-    let mut connection_service = ConnectionService {
+    let connection_service = ConnectionService {
         handler,
         secured: io.secured.clone(),
-        drain: None,
     };
     trace.debug("a client has connected");
     let result = if first.starts_with(b"PRI ") {
-        if let Some(delay) = connection_service.handler.preface_delay() {
-            stop = stop.child_token();
-            connection_service.drain = Some(Drain {
-                stop: stop.clone(),
-                connected: Instant::now(),
-            });
-            stop.run_until_cancelled(tokio::time::sleep(delay)).await;
-        }
         let options = options.http2(connection_service.secured.is_some());
         let trace = trace.clone();
         let connection = async move {
@@ -244,7 +219,6 @@ async fn serve_http1(
 struct ConnectionService<H> {
     handler: H,
     secured: Option<Arc<Secured>>,
-    drain: Option<Drain>,
 }
 
 impl<H: Handler> http2::Service for ConnectionService<H> {
@@ -256,9 +230,6 @@ impl<H: Handler> http2::Service for ConnectionService<H> {
         header_dump::dump(&headers);
         if let Some(secured) = &self.secured {
             headers.extensions_mut().insert(Arc::clone(secured));
-        }
-        if let Some(drain) = &self.drain {
-            headers.extensions_mut().insert(drain.clone());
         }
         match self.handler.prepare(headers) {
             Ok(prepared) => Head::Prepared(prepared),

@@ -28,13 +28,12 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
 
 pub use body::{Incoming, Interrupted};
-pub use connection::{Drain, Options};
-pub use listen::{address, listen};
+pub use connection::Options;
+pub use listen::{address, bind, listen};
 pub use listener::{Listener, SocketFile, UnixSocket};
 pub use security::{Port, Secured, Security, Tls, secured};
 pub use threads::Threads;
@@ -54,12 +53,6 @@ pub trait Handler: Clone + Send + Sync + Unpin + 'static {
     /// request.
     fn connected(&mut self, remote: SocketAddr) {
         let _ = remote;
-    }
-
-    /// Returns how long a new HTTP/2 connection waits for the server's preface, if at all. The requests of
-    /// a delayed connection have the extension [`Drain`].
-    fn preface_delay(&self) -> Option<Duration> {
-        None
     }
 
     /// Handles one request.

@@ -8,9 +8,6 @@ use rustix::io::Errno;
 
 use super::{Listener, UnixSocket};
 
-/// Maximum number of pending connections per listener.
-const BACKLOG: i32 = 4096;
-
 /// Returns the listen address of a URL: `host:port` or a socket file. In etcd, the URL's path is
 /// part of the file name for client URLs (`with_path`), but not for others.
 pub fn address(url: &Url, with_path: bool) -> String {
@@ -21,9 +18,17 @@ pub fn address(url: &Url, with_path: bool) -> String {
     }
 }
 
-/// Binds `address`, the listen address of `url`. Errors use Go's wording, which operators search
-/// for. `reuse_port` lets other processes bind the same port.
+/// Like [`bind`], followed by [`Listener::listen`].
 pub fn listen(url: &Url, address: &str, reuse_port: bool) -> Result<Listener, String> {
+    let listener = bind(url, address, reuse_port)?;
+    listener.listen()?;
+    Ok(listener)
+}
+
+/// Binds `address`, the listen address of `url`. The socket refuses connections until it listens.
+/// Errors use Go's wording, which operators search for. `reuse_port` lets other processes bind the
+/// same port.
+pub fn bind(url: &Url, address: &str, reuse_port: bool) -> Result<Listener, String> {
     if url.is_unix() {
         return UnixSocket::bind(Path::new(address))
             .map(Listener::Unix)
@@ -35,7 +40,7 @@ pub fn listen(url: &Url, address: &str, reuse_port: bool) -> Result<Listener, St
 fn tcp(host_port: &str, reuse_port: bool) -> Result<TcpListener, String> {
     let address = resolve(host_port)?;
     if !address.ip().is_unspecified() {
-        return bind(address, reuse_port).map_err(|e| bind_error(&address, &e));
+        return bind_tcp(address, reuse_port).map_err(|e| bind_error(&address, &e));
     }
     let port = address.port();
     // Go's message omits the host if none was given.
@@ -71,35 +76,39 @@ fn resolve(host_port: &str) -> Result<SocketAddr, String> {
 /// Binds all IPv4 and IPv6 addresses. Go treats `0.0.0.0` and `[::]` alike, and clients of
 /// `localhost` may use either family.
 fn bind_dual_stack(port: u16, reuse_port: bool) -> std::io::Result<TcpListener> {
-    bind((Ipv6Addr::UNSPECIFIED, port).into(), reuse_port).or_else(|error| {
+    bind_tcp((Ipv6Addr::UNSPECIFIED, port).into(), reuse_port).or_else(|error| {
         match Errno::from_io_error(&error) {
             // This machine has no IPv6.
             Some(
                 Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL | Errno::PROTONOSUPPORT | Errno::PERM,
-            ) => bind((Ipv4Addr::UNSPECIFIED, port).into(), reuse_port),
+            ) => bind_tcp((Ipv4Addr::UNSPECIFIED, port).into(), reuse_port),
             _ => Err(error),
         }
     })
 }
 
-fn bind_error(address: &dyn std::fmt::Display, error: &std::io::Error) -> String {
+pub(super) fn bind_error(address: &dyn std::fmt::Display, error: &std::io::Error) -> String {
     format!("listen tcp {address}: bind: {}", os_error(error))
 }
 
-fn bind(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener> {
+fn bind_tcp(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener> {
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
     if address.is_ipv6() {
         // Like Go, ignore the system's default.
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
-    // Go sets this for every listener, so `--socket-reuse-address` changes nothing.
-    socket.set_reuse_address(true)?;
     if reuse_port {
         socket.set_reuse_port(true)?;
     }
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    // A socket that does not listen keeps others off its port only without SO_REUSEADDR. The option
+    // is needed if connections of an earlier process linger. Go always sets it, so
+    // `--socket-reuse-address` changes nothing.
+    if socket.bind(&address.into()).is_err() {
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())?;
+        socket.set_reuse_address(false)?;
+    }
     Ok(socket.into())
 }
 
@@ -109,6 +118,35 @@ mod tests {
 
     fn url(text: &str) -> Url {
         Url::parse(text).unwrap()
+    }
+
+    fn tcp(address: &str, reuse_port: bool) -> Result<TcpListener, String> {
+        match listen(&Url::default(), address, reuse_port)? {
+            Listener::Tcp(socket) => Ok(socket),
+            Listener::Unix(_) => panic!("not a TCP socket"),
+        }
+    }
+
+    #[test]
+    fn bound_port_refuses_connections_and_other_servers_until_it_listens() {
+        let listener = bind(&Url::default(), "127.0.0.1:0", false).unwrap();
+        let address = listener.to_string();
+        let error = std::net::TcpStream::connect(&address).unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+        assert!(bind(&Url::default(), &address, false).is_err());
+        listener.listen().unwrap();
+        std::net::TcpStream::connect(&address).unwrap();
+    }
+
+    #[test]
+    fn bound_unix_socket_refuses_connections_until_it_listens() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.sock");
+        let listener = bind(&url("unix://ignored"), path.to_str().unwrap(), false).unwrap();
+        let error = std::os::unix::net::UnixStream::connect(&path).unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+        listener.listen().unwrap();
+        std::os::unix::net::UnixStream::connect(&path).unwrap();
     }
 
     #[test]

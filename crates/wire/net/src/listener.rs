@@ -3,15 +3,21 @@
 use std::fmt;
 use std::fs;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::net::{RecvFlags, recv};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use super::listen::bind_error;
+use super::tcp_info;
+
+/// Maximum number of pending connections per listener.
+const BACKLOG: i32 = 4096;
 /// Limit on the bytes that the kernel has accepted but not yet transmitted. By default it takes
 /// megabytes of bulk data, which a small response could not overtake. Bytes in flight do not count,
 /// so this does not limit the throughput.
@@ -23,7 +29,7 @@ const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(15))
     .with_retries(9);
 
-/// A bound listening socket.
+/// A bound socket.
 #[derive(Debug)]
 pub enum Listener {
     /// A TCP socket.
@@ -32,7 +38,33 @@ pub enum Listener {
     Unix(UnixSocket),
 }
 
-/// A listening Unix domain socket. Dropping it removes its file.
+impl Listener {
+    /// Makes the kernel queue new connections instead of refusing them. Later calls change nothing.
+    pub fn listen(&self) -> Result<(), String> {
+        match self {
+            Self::Tcp(listener) => {
+                let socket = SockRef::from(listener);
+                // Connections inherit the option, which lets the next process bind while they linger.
+                let reusable = socket.set_reuse_address(true);
+                let listening = reusable.and_then(|()| socket.listen(BACKLOG));
+                listening.map_err(|error| bind_error(self, &error))
+            }
+            Self::Unix(socket) => SockRef::from(&socket.listener)
+                .listen(BACKLOG)
+                .map_err(|error| format!("listen unix {self}: {}", go_compat::os_error(&error))),
+        }
+    }
+
+    /// Returns the number of connections that wait to be accepted. A Unix socket does not report it.
+    pub(super) fn queued_connections(&self) -> u32 {
+        match self {
+            Self::Tcp(listener) => tcp_info::queued_connections(listener),
+            Self::Unix(_) => 0,
+        }
+    }
+}
+
+/// A bound Unix domain socket. Dropping it removes its file.
 #[derive(Debug)]
 pub struct UnixSocket {
     listener: std::os::unix::net::UnixListener,
@@ -53,12 +85,14 @@ impl Drop for SocketFile {
 impl UnixSocket {
     /// Binds `path`. A stale socket at that path is removed first, but any other kind of file is
     /// not.
-    pub fn bind(path: &Path) -> io::Result<Self> {
+    pub(super) fn bind(path: &Path) -> io::Result<Self> {
         if fs::symlink_metadata(path).is_ok_and(|meta| meta.file_type().is_socket()) {
             fs::remove_file(path)?;
         }
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        socket.bind(&SockAddr::unix(path)?)?;
         Ok(Self {
-            listener: std::os::unix::net::UnixListener::bind(path)?,
+            listener: OwnedFd::from(socket).into(),
             file: SocketFile(path.to_owned()),
         })
     }
@@ -158,6 +192,11 @@ impl DetachedStream {
             }
             Self::Unix(_) => None,
         }
+    }
+
+    /// Returns whether a TCP client has closed its side of the connection.
+    pub fn is_closed_by_client(&self) -> bool {
+        matches!(self, Self::Tcp(stream) if tcp_info::is_closed_by_peer(stream))
     }
 
     /// Registers the connection with the current runtime.

@@ -116,10 +116,11 @@ impl Threads {
             handler,
             options,
         };
+        let queued = listener.queued_connections();
         let job: Job = Box::new(move || {
             tokio::spawn(threads::task(async move {
                 match AsyncListener::start(listener) {
-                    Ok(listener) => accept(listener, shared, config).await,
+                    Ok(listener) => accept(listener, queued, shared, config).await,
                     Err(error) => tracing::error!(%error, "listener failed"),
                 }
             }));
@@ -193,6 +194,7 @@ struct ListenerConfig<H> {
 
 async fn accept(
     listener: AsyncListener,
+    mut queued: u32,
     shared: Arc<PoolState>,
     config: ListenerConfig<impl Handler>,
 ) {
@@ -204,6 +206,13 @@ async fn accept(
         };
         match accepted {
             Ok((stream, permit)) => {
+                // The first `queued` clients have waited since before the port was served. One that has
+                // left may have repeated its write elsewhere, and would pass for a half-closed client.
+                let has_left = queued > 0 && stream.is_closed_by_client();
+                queued = queued.saturating_sub(1);
+                if has_left {
+                    continue;
+                }
                 let mut config = config.clone();
                 if let Some(remote) = stream.remote() {
                     config.handler.connected(remote);

@@ -316,9 +316,7 @@ impl<'a> Members<'a> {
                 flags.push(format!("--{port}client-cert-auth"));
             }
         }
-        // etcd ignores these variables, whereas it would reject the flags after a rollback. The
-        // supported conditions require the second one where a member may restart without a leader.
-        let has_overlap = scenario.faults.len() > 1;
+        // etcd ignores the variable, whereas it would reject the flag after a rollback.
         flags
             .into_iter()
             .fold(builder, Builder::arg)
@@ -327,7 +325,6 @@ impl<'a> Members<'a> {
                 "ETCD_MEMORY_BUDGET_BYTES",
                 &format!("{}MiB", scenario.memory_mib),
             )
-            .env("ETCD_SERVE_WITHOUT_LEADER", &(!has_overlap).to_string())
     }
 
     /// Stops a member with `signal`, and keeps it down until [`Members::release`]. Returns whether it

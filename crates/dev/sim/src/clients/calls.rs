@@ -13,7 +13,6 @@ use testkit::checked::history::{Op, Request};
 
 use super::promises::{WriteId, is_refusal};
 use super::{Outcome, requests};
-use crate::network::MAX_MEMBERS;
 use crate::script::InjectedBug;
 use crate::world::{Event, MS, World};
 
@@ -41,7 +40,7 @@ pub(crate) struct Call {
 impl Call {
     /// Describes the call to a member, if that may refuse it early.
     fn entrant(&self, now: u64) -> Option<Entrant> {
-        (self.has_version && !is_local(&self.request)).then(|| Entrant::Retrying {
+        (self.has_version && !is_local(&self.request)).then(|| Entrant {
             remaining: self.ends_at.map(|end| Duration::from_micros(end - now)),
             is_range: !self.request.is_write(),
             is_proposal: self.request.is_write(),
@@ -91,7 +90,6 @@ async fn serve(
     if let Some(entrant) = entrant {
         member.hold_or_refuse(entrant).await?;
     }
-    requests::admit(member, is_local(request)).await?;
     let is_quarantined = member.is_quarantined();
     let (revision, body) = requests::send(member, caller, request, number).await?;
     Ok(if is_quarantined {
@@ -133,7 +131,7 @@ impl World {
     }
 
     fn accepts(&mut self, member: usize, request: &Request) -> bool {
-        let process = self.listening(member);
+        let process = self.serving(member);
         process.is_some_and(|process| is_local(request) || !process.member.is_learner())
     }
 
@@ -146,12 +144,8 @@ impl World {
         } else {
             index
         };
-        // Until a restarted member has caught up, its serializable reads may be older than those of
-        // its previous process. To the checker, it is another endpoint.
-        let may_go_back = !process.serves && is_local(&call.request);
-        let generation = if may_go_back { host.incarnation } else { 0 };
         self.clients.history.ops.push(Op {
-            endpoint: member + MAX_MEMBERS * generation as usize,
+            endpoint: member,
             sent: Duration::from_micros(self.now),
             request: call.request.clone(),
             response: None,

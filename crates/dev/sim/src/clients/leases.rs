@@ -9,7 +9,6 @@ use testkit::checked::history::LeaseHistory;
 
 use super::Outcome;
 use super::promises::is_refusal;
-use super::requests::admit;
 use crate::world::{Event, MS, World};
 
 /// Interval between two renewals of a lease, in microseconds.
@@ -44,12 +43,11 @@ impl World {
         let now = self.now;
         let lease = self.clients.leases + 1;
         let caller = self.client();
-        let Some(process) = self.listening(member) else {
+        let Some(process) = self.serving(member) else {
             return;
         };
         let request = LeaseGrantRequest { ttl, id: lease };
         process.request(|member| async move {
-            admit(&member, false).await.ok()?;
             match member.lease_grant(&caller, request).await {
                 Ok(granted) => Some(Outcome::Granted(lease, granted.ttl, now)),
                 Err(error) => is_refusal(&error).then_some(Outcome::GrantRefused(lease, error)),
@@ -70,14 +68,13 @@ impl World {
         let target = self.rng.below(self.hosts.len());
         let now = self.now;
         let caller = self.client();
-        let process = self.listening(target);
+        let process = self.serving(target);
         let Some(process) = process.filter(|it| !it.is_diverged() && !it.member.is_quarantined())
         else {
             return;
         };
         let at = process.now();
         process.request(|member| async move {
-            admit(&member, false).await.ok()?;
             let ttl = match member.lease_renew_now(lease, at) {
                 Some(ttl) => ttl,
                 None => {

@@ -17,7 +17,6 @@ use calls::Attempt;
 pub(crate) use calls::Call;
 pub(crate) use leases::BURST_TTL_MILLIS;
 use promises::WriteId;
-pub(crate) use requests::admit;
 
 use crate::access::Verdict;
 use crate::oracle::hash;
@@ -43,8 +42,6 @@ pub enum Outcome {
     Leaked,
     /// A requested backup succeeded with the first revision, although the second preceded the call.
     StaleBackup(i64, i64),
-    /// A membership change, whose entry has at least this index.
-    Reconfigured(u64),
     /// The guest with this number has lost its permissions.
     Revoked(u64),
     /// The result of a request by the intruder with this number.
@@ -62,8 +59,6 @@ pub struct CallCounts {
     pub withdrawn: usize,
     /// Attempts after a call's first.
     pub retried: usize,
-    /// Reads that a member served before it had published itself.
-    pub early_reads: usize,
     /// Anonymous requests that were denied.
     pub denied_anonymous: usize,
     /// Requests of guests that were denied.
@@ -215,7 +210,6 @@ impl World {
         self.add_to_trace(hash(format!("{member} {outcome:?}").as_bytes()));
         match outcome {
             Outcome::Response(index, revision, body) => {
-                self.check_early_response(member);
                 let at = Duration::from_micros(self.now);
                 self.clients
                     .record_response(index, Response { at, revision, body });
@@ -229,10 +223,6 @@ impl World {
             Outcome::StaleBackup(saved, due) => self.oracle.report_violation(format!(
                 "a backup that was requested after revision {due} ends at {saved}"
             )),
-            Outcome::Reconfigured(index) => {
-                let known = &mut self.hosts[member].acknowledged_index;
-                *known = index.max(*known);
-            }
             Outcome::Revoked(guest) => self.record_revocation(guest),
             Outcome::Judged(intruder, verdict) => self.record_verdict(member, intruder, &verdict),
             Outcome::Hung(origin) => self.oracle.report_violation(format!(

@@ -1,5 +1,5 @@
 //! Checks of the promises that a linearizable history does not cover: a refused write never applies,
-//! an expiry ends with its term, and a member without a leader serves only the cluster's data.
+//! and an expiry ends with its term.
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::etcdserverpb::request_op::Request as OpRequest;
@@ -100,25 +100,5 @@ impl World {
                 ));
             }
         }
-    }
-
-    /// Checks the state from which a member has responded before it has published itself.
-    pub(super) fn check_early_response(&mut self, member: usize) {
-        let host = &self.hosts[member];
-        let Some(process) = host.process.as_ref().filter(|process| !process.serves) else {
-            return;
-        };
-        self.report.calls.early_reads += 1;
-        // A replay stops at the WAL's commit index, and the database can be ahead of that.
-        let stored = process.member.backend().position().map_or(0, |at| at.index);
-        let problem = match process.member.applied() {
-            0 => "without the cluster's data",
-            applied if applied.max(stored) < host.acknowledged_index => {
-                "from before a membership change that it has acknowledged"
-            }
-            _ => return,
-        };
-        self.oracle
-            .report_violation(format!("member {member} serves a read {problem}"));
     }
 }

@@ -2,19 +2,11 @@
 
 use api::etcdserverpb as pb;
 use member::Member;
-use member_api::{Caller, Kv as _, State as _};
+use member_api::{Caller, Kv as _};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as OpRequest;
 use pb::response_op::Response as OpResponse;
 use testkit::checked::history::{KeyState, Request, ResponseBody};
-
-/// Holds a call until the member is ready for it, as the frontend does.
-pub(crate) async fn admit(member: &Member, is_local: bool) -> Result<(), api::Error> {
-    if member.is_ready(is_local) {
-        return Ok(());
-    }
-    member.wait_until_ready().await
-}
 
 /// Returns the end of a range that contains no key but `key`.
 pub(super) fn delete_end(key: &str, number: usize) -> String {

@@ -89,8 +89,6 @@ pub struct Host {
     pub earlier_volumes: Vec<VolumeCopy>,
     /// Set from the return of an earlier volume until the member has caught up.
     pub(crate) rollback: Option<Rollback>,
-    /// The member has acknowledged a membership change at this index or later, on this volume.
-    pub acknowledged_index: u64,
     /// Whether the next start has `--force-new-cluster`.
     pub forces_new_cluster: bool,
     /// Until this time, the host's address leads to another cluster.
@@ -206,7 +204,6 @@ impl Host {
             was_wiped: false,
             earlier_volumes: Vec::new(),
             rollback: None,
-            acknowledged_index: 0,
             forces_new_cluster: false,
             misdirected_until: 0,
             loses_power_at_start: None,
@@ -323,7 +320,6 @@ impl Host {
         self.stored_members.clear();
         self.stored_voters.clear();
         self.rollback = None;
-        self.acknowledged_index = 0;
         Ok(())
     }
 

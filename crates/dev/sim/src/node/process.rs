@@ -47,8 +47,6 @@ pub struct Process {
     pub(crate) events: Receiver<member::Event>,
     /// Responses to clients that the world has not collected yet.
     pub(crate) outcomes: Arc<Mutex<Vec<Outcome>>>,
-    /// The client ports are open, which does not need a leader.
-    pub(crate) listens: bool,
     /// The member has published its attributes, so it has applied everything from before its start.
     pub(crate) serves: bool,
     /// Work that is already scheduled.

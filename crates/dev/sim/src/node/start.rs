@@ -254,7 +254,6 @@ pub(super) fn start(
         probe: Arc::clone(probe),
         events,
         outcomes: Arc::default(),
-        listens: false,
         serves: false,
         scheduled: Vec::new(),
         timer_at: u64::MAX,

@@ -356,7 +356,6 @@ fn lost_quorums_neither_apply_refused_writes_nor_expire_leases_early() {
 fn members_on_earlier_volumes_catch_up_before_they_vote() {
     let reports = pass(Action::OldVolume, 12);
     assert!(reports.iter().any(|report| report.old_volumes > 0));
-    assert!(reports.iter().any(|report| report.calls.early_reads > 0));
 }
 
 #[test]

@@ -7,7 +7,7 @@ mod stream;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::SnapshotResponse;
 use bytes::Bytes;
@@ -26,7 +26,7 @@ use crate::progress::progress;
 use crate::signals::StopSignal;
 use crate::{Ctl, long_running};
 use part::{Part, sync_error};
-use stream::{DialLog, Stream};
+use stream::{DialLog, Patience, Stream};
 
 /// Capacity of the queue between the download and the writer thread.
 const MAX_QUEUED_CHUNKS: usize = 64;
@@ -72,10 +72,8 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         )));
     };
     let endpoint = endpoint.clone();
-    // etcd's tool waits for as long as a member takes to start, so the default is no limit here.
-    let is_limited = ctl.call.flags.is_given(&DIAL_TIMEOUT) && !config.dial_timeout.is_zero();
-    let dial_timeout = is_limited.then_some(config.dial_timeout);
-    let dial_log = DialLog::new(Log::for_member(ctl.call, &ctl.symptoms));
+    let patience = patience(ctl, config.dial_timeout);
+    let dial_log = DialLog::new(Log::for_member(ctl.call, &ctl.symptoms), endpoint.clone());
     config.observer = dial_log.clone();
     let mut client = connect::quiet_client(config).await?;
     if ctl.call.flags.is_given(&COMMAND_TIMEOUT) {
@@ -88,7 +86,7 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         let temporary_path = new_part(&path)?.path.display().to_string();
         let created = Record::new(Level::Info, "created temporary db file");
         log(&err, &created.field("path", temporary_path))?;
-        let stream = Stream::open(&client, dial_timeout, &dial_log).await;
+        let stream = Stream::open(&client, patience, &dial_log).await;
         let version = download(stream.map_err(interrupted)?, &path, endpoint, &err).await?;
         let saved = Record::new(Level::Info, "saved");
         log(&err, &saved.field("path", path.clone()))?;
@@ -106,6 +104,19 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         ctl.print_line(format_args!("Server version {version}"))?;
     }
     Ok(())
+}
+
+/// Either timeout flag replaces the default wait for the member.
+fn patience(ctl: &Ctl<'_>, dial_timeout: Duration) -> Patience {
+    let flags = &ctl.call.flags;
+    match (
+        flags.is_given(&DIAL_TIMEOUT),
+        flags.is_given(&COMMAND_TIMEOUT),
+    ) {
+        (false, false) => Patience::Default,
+        (true, _) if !dial_timeout.is_zero() => Patience::DialTimeout(dial_timeout),
+        _ => Patience::Unlimited,
+    }
 }
 
 fn interrupted(message: impl std::fmt::Display) -> Failure {

@@ -21,20 +21,44 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const STALL_STEPS: u32 = 10;
 /// Time without a connection after which the command says why it waits.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
-/// Pause before the next request to a member that has not found its cluster yet.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The default wait for a member. It outlasts a restart, but ends a scheduled job before its next run.
+const DEFAULT_WAIT: Duration = Duration::from_mins(1);
+
+/// How long the command waits for its member, which is silent until it has joined its cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Patience {
+    Default,
+    DialTimeout(Duration),
+    /// Only `--command-timeout` ends the wait, if it is given.
+    Unlimited,
+}
+
+impl Patience {
+    fn limit(self) -> Duration {
+        match self {
+            Self::Default => DEFAULT_WAIT,
+            Self::DialTimeout(limit) => limit,
+            Self::Unlimited => Duration::MAX,
+        }
+    }
+}
 
 /// The client's log, which also remembers why the last connection attempt failed.
 #[derive(Debug)]
 pub(super) struct DialLog {
     log: Log,
+    endpoint: String,
     last_error: Mutex<Option<String>>,
 }
 
 impl DialLog {
-    pub fn new(log: Log) -> Arc<Self> {
+    pub fn new(log: Log, endpoint: String) -> Arc<Self> {
         let last_error = Mutex::default();
-        Arc::new(Self { log, last_error })
+        Arc::new(Self {
+            log,
+            endpoint,
+            last_error,
+        })
     }
 
     fn cause(&self) -> String {
@@ -62,6 +86,17 @@ impl DialLog {
         let record = Record::new(Level::Error, "streamer failed to create ClientStream");
         self.log.write(record.field("error", error));
     }
+
+    /// Describes the end of the default wait. A scheduler may keep only this last line.
+    fn gave_up(&self) -> String {
+        format!(
+            "no connection to {} within {}: {}; the member is down or has not joined its cluster, so \
+             try another endpoint, or wait longer with --dial-timeout",
+            self.endpoint,
+            GoDuration(DEFAULT_WAIT),
+            self.cause()
+        )
+    }
 }
 
 impl Observer for DialLog {
@@ -77,49 +112,34 @@ impl Observer for DialLog {
 /// The chunks of a snapshot.
 pub(super) struct Stream {
     chunks: Messages<SnapshotResponse>,
-    client: Client,
-    dial_timeout: Option<Duration>,
+    patience: Patience,
 }
 
 impl Stream {
-    /// Connects and sends the request. Without a `dial_timeout`, only a download that has begun can
-    /// time out.
-    pub async fn open(
-        client: &Client,
-        dial_timeout: Option<Duration>,
-        log: &DialLog,
-    ) -> Result<Self, String> {
-        let limit = dial_timeout.unwrap_or(Duration::MAX);
+    /// Connects and sends the request.
+    pub async fn open(client: &Client, patience: Patience, log: &DialLog) -> Result<Self, String> {
+        let explains = !matches!(patience, Patience::DialTimeout(_));
         let opened = tokio::select! {
-            opened = timeout(limit, client.snapshot(SnapshotRequest {})) => opened,
-            never = log.explain_wait(), if dial_timeout.is_none() => match never {},
+            opened = timeout(patience.limit(), client.snapshot(SnapshotRequest {})) => opened,
+            never = log.explain_wait(), if explains => match never {},
         };
-        let Ok(opened) = opened else {
-            log.timed_out(limit);
-            return Err("context deadline exceeded".to_owned());
-        };
-        Ok(Self {
-            chunks: opened.map_err(|error| error.to_string())?,
-            client: client.clone(),
-            dial_timeout,
-        })
+        match (opened, patience) {
+            (Ok(opened), _) => {
+                let chunks = opened.map_err(|error| error.to_string())?;
+                Ok(Self { chunks, patience })
+            }
+            (Err(_), Patience::DialTimeout(limit)) => {
+                log.timed_out(limit);
+                Err("context deadline exceeded".to_owned())
+            }
+            (Err(_), _) => Err(log.gave_up()),
+        }
     }
 
-    /// The first chunk. A starting member can hold the request, or refuse it until it has a leader.
+    /// The first chunk. A proxy can accept the request while its member is silent.
     pub async fn first(&mut self) -> Result<Option<SnapshotResponse>, String> {
-        let limit = self
-            .dial_timeout
-            .map_or(Duration::MAX, |_| self.stall_timeout());
-        let chunk = async {
-            loop {
-                match self.chunks.message().await {
-                    Err(error) if error.is(&api::Error::NoLeader) => sleep(RETRY_PAUSE).await,
-                    chunk => return chunk,
-                }
-                self.chunks = self.client.snapshot(SnapshotRequest {}).await?;
-            }
-        };
-        within(limit, Box::pin(chunk)).await
+        let limit = STALL_TIMEOUT.max(self.patience.limit());
+        within(limit, self.chunks.message()).await
     }
 
     /// The next chunk, or `None` after the last one.
@@ -128,7 +148,10 @@ impl Stream {
     }
 
     fn stall_timeout(&self) -> Duration {
-        STALL_TIMEOUT.max(self.dial_timeout.unwrap_or_default())
+        match self.patience {
+            Patience::DialTimeout(limit) => STALL_TIMEOUT.max(limit),
+            Patience::Default | Patience::Unlimited => STALL_TIMEOUT,
+        }
     }
 }
 

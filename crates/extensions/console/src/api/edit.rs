@@ -65,7 +65,7 @@ impl<F: Frontend> Console<F> {
         if self.member.is_learner() {
             return Err(api::Error::NotSupportedForLearner.into());
         }
-        if !self.member.is_ready(false) || !self.member.has_leader() {
+        if !self.member.has_leader() {
             return Err(api::Error::NoLeader.into());
         }
         let is_put = matches!(change, Request::RequestPut(_));

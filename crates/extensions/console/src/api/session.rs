@@ -22,10 +22,6 @@ impl<F: Frontend> Console<F> {
     /// be empty.
     pub(super) async fn session(&self, caller: &Caller, certificate: Option<&str>) -> Response {
         let identified = self.member.authorize(caller, Requirement::User).await;
-        // The member cannot tell yet whether anyone has to sign in.
-        if identified == Err(api::Error::NoLeader) {
-            return Err(api::Error::NoLeader.into());
-        }
         let is_signed_in = identified.is_ok();
         let user = self.member.user_name(caller).filter(|_| is_signed_in);
         let is_root = is_signed_in && self.is_root(caller).await;

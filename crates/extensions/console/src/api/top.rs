@@ -67,11 +67,6 @@ impl<F: Frontend> Console<F> {
         if member.id == self.sources.view.id {
             return reporter.top(request).await.map_err(|_| "is stopping");
         }
-        // A member that was down during `auth enable` serves its own old data to anyone until it has
-        // caught up. Its peers know newer keys and users, and do not check the caller.
-        if !self.sources.view.is_published() && !self.sources.inspector.is_auth_enabled() {
-            return Err("is not asked until this member has caught up with a leader");
-        }
         let top = reporter.fetch_top(&member.peer_urls, request, PEER_TIMEOUT);
         let top = top.await.map_err(|_| "does not respond")?;
         let top = top.ok_or("runs etcd or an older Stele")?;

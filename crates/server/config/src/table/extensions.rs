@@ -160,8 +160,8 @@ flags![
     SERVE_WITHOUT_LEADER = extension(
         "serve-without-leader",
         Kind::Bool,
-        "true",
-        "Serve the status, snapshots and serializable reads if no leader is found at startup. If false, the member stays silent until it has one, as etcd does.",
+        "false",
+        "Has no effect, and must be false. As in etcd, a member serves clients only once it has joined its cluster.",
     ),
     READY_FILE = extension(
         "ready-file",

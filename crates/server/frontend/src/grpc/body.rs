@@ -42,8 +42,6 @@ enum Kind {
     Ok,
     /// Like `Done`, for a call that the client may repeat. HTTP/2 resets it with `REFUSED_STREAM`.
     Refused,
-    /// Like `Refused`, but the reset follows the response headers.
-    RefusedAfterHeaders,
 }
 
 impl ResponseBody {
@@ -75,12 +73,6 @@ impl ResponseBody {
     /// Creates the body of a call that was shed before it ran.
     pub(super) const fn refused() -> Self {
         Self(Kind::Refused)
-    }
-
-    /// Like [`Self::refused`], but sends the response headers first. nginx takes a reset without them for a
-    /// failure of the whole server.
-    pub(super) const fn refused_after_headers() -> Self {
-        Self(Kind::RefusedAfterHeaders)
     }
 
     /// Creates a body of one large message.
@@ -350,10 +342,6 @@ impl Body for ResponseBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
         let (frame, next) = match std::mem::take(&mut self.0) {
             Kind::Done | Kind::Refused => return Poll::Ready(None),
-            Kind::RefusedAfterHeaders => {
-                let status = Status::unavailable("stream refused");
-                (Frame::trailers(trailers(&status)), Kind::Refused)
-            }
             Kind::Text(bytes) => (Frame::data(bytes), Kind::Done),
             Kind::Message(bytes) => (Frame::data(bytes), Kind::Ok),
             Kind::Chunks(mut chunks) => {
@@ -444,7 +432,6 @@ impl http2::Content for ResponseBody {
             | Kind::Stream(_)
             | Kind::Prelude(_)
             | Kind::FeedStream(_)
-            | Kind::RefusedAfterHeaders
             | Kind::Ok => GRPC_HEADERS,
         }
     }

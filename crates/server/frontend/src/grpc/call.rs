@@ -11,15 +11,11 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, header};
 use member_api::method::{Kind, Method};
 use member_api::{AuditedCall, Caller, Connection, Entrant};
-use net::{Drain, Incoming, Secured};
+use net::{Incoming, Secured};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::frame::{Encoding, Messages};
-
-/// Minimum age of a connection whose client is asked to reconnect. A client without another member comes back, and
-/// its serializable reads wait for the delayed preface each time.
-const MIN_AGE_TO_RECONNECT: Duration = Duration::from_secs(3);
 
 /// The parsed headers of a call, except its timeout. Calls on one connection that have identical
 /// headers share one instance.
@@ -36,8 +32,6 @@ pub struct CallHead {
     /// Whether the call came through the JSON gateway.
     is_json: bool,
     client_api_version: Result<Box<str>, Error>,
-    /// Set if the client connected while the member was starting.
-    drain: Option<Drain>,
 }
 
 impl CallHead {
@@ -54,7 +48,6 @@ impl CallHead {
         Self {
             encoding,
             certificate: secured.and_then(|secured| secured.verified_name.clone()),
-            drain: parts.extensions.get().cloned(),
             authority: parts.uri.into_parts().authority,
             ..head
         }
@@ -78,7 +71,6 @@ impl CallHead {
             requires_leader: leader.is_some_and(|value| value == "true"),
             is_json: false,
             client_api_version: version,
-            drain: None,
             headers,
         }
     }
@@ -174,11 +166,6 @@ impl Call {
         !self.head.is_json && self.head.headers.contains_key("client-api-version")
     }
 
-    /// The gRPC project's libraries repeat a call that is refused or races with GOAWAY, but only once.
-    pub fn is_from_grpc_library(&self) -> bool {
-        self.agent_contains("grpc-")
-    }
-
     /// Returns whether a stream's headers wait for its first message, as in etcd.
     ///
     /// tonic and our client return a stream only once its headers have arrived. Programs that were written
@@ -192,28 +179,9 @@ impl Call {
         agent.is_some_and(|agent| agent.to_str().is_ok_and(|agent| agent.contains(name)))
     }
 
-    /// Asks the client of a starting member for a new connection, which a TCP load balancer can give to another
-    /// member. A starting etcd has that effect by letting the handshake time out.
-    pub fn request_reconnect(&self) {
-        if let Some(drain) = &self.head.drain
-            && (self.fails_over() || self.is_from_grpc_library())
-        {
-            drain.start_if_older_than(MIN_AGE_TO_RECONNECT);
-        }
-    }
-
-    /// Returns whether the call waits for a starting member beyond the request timeout, as it would wait for a
-    /// connection to etcd.
-    pub fn outwaits_start(&self) -> bool {
-        !self.head.is_json && (self.timeout.is_some() || self.method.info().kind != Kind::Unary)
-    }
-
     /// Describes a call that began at `started`, if it may be refused early.
     pub fn entrant(&self, started: Instant, is_proposal: bool) -> Option<Entrant> {
-        if self.head.is_json {
-            return Some(Entrant::Json);
-        }
-        self.fails_over().then(|| Entrant::Retrying {
+        self.fails_over().then(|| Entrant {
             remaining: self
                 .timeout
                 .map(|timeout| timeout.saturating_sub(started.elapsed())),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode, header};
-use member_api::method::{self, Kind, Method};
+use member_api::method::{self, Method};
 use member_api::{
     ActivityRecorder, AuditEntry, AuditedCall, Auditor, Backup, Connection, Frontend,
 };
@@ -33,9 +33,6 @@ use super::stream::OpenStream;
 use super::tally::Tally;
 use super::upload::Upload;
 use super::{decoded_size, status, trace};
-
-/// Time within which a starting member reaches the leader of a healthy cluster, even if DNS lags.
-const START_PERIOD: Duration = Duration::from_secs(30);
 
 /// Configuration of the gRPC services.
 #[derive(Clone, Debug)]
@@ -78,7 +75,6 @@ pub struct Services<F> {
     pub(super) admission: Admission,
     /// Encoder for response headers.
     pub(super) headers: Headers,
-    created: Instant,
 }
 
 impl<F: Frontend> Services<F> {
@@ -96,7 +92,6 @@ impl<F: Frontend> Services<F> {
             metrics,
             stop,
             admission: Admission::default(),
-            created: Instant::now(),
         })
     }
 
@@ -168,12 +163,7 @@ impl<F: Frontend> Services<F> {
         self.settings.max_receive_bytes()
     }
 
-    async fn dispatch(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
-        if !self.member.is_ready(false)
-            && let Some(refusal) = erase(self.hold_stream(&mut call)).await
-        {
-            return refusal;
-        }
+    async fn dispatch(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
         // Only the hot methods are inlined into this future. The others are boxed to keep it small.
         match call.method {
             Method::Range => self.range(call).await,
@@ -186,30 +176,6 @@ impl<F: Frontend> Services<F> {
             Method::LeaseKeepAlive => self.keep_alive_stream(call),
             _ => Box::pin(self.dispatch_cold(call)).await,
         }
-    }
-
-    /// Holds a new stream on a starting member, and returns its refusal if that does not help.
-    ///
-    /// A gRPC client's refusal is `REFUSED_STREAM`, after which gRPC itself tries the next endpoint. Any of etcd's
-    /// errors would be final for Go's `KeepAliveOnce`, and would cost a watch another login.
-    async fn hold_stream(&self, call: &mut Call) -> Option<Response<ResponseBody>> {
-        let kind = call.method.info().kind;
-        let needs = Needs::of_stream(call.method);
-        let is_held = kind != Kind::Unary && needs == Needs::Cluster;
-        let entrant = call.entrant(Instant::now(), false).filter(|_| is_held)?;
-        if kind == Kind::ServerStream && call.is_from_grpc_library() {
-            // A second refusal fails the call, so it waits out the start, but keeps some time for its retry.
-            let rest = START_PERIOD.saturating_sub(self.created.elapsed());
-            let limit = call.timeout.map_or(rest, |limit| rest.min(limit / 3 * 2));
-            let _ = tokio::time::timeout(limit, self.wait_for_start(true)).await;
-        }
-        self.member.hold_or_refuse(entrant).await.err()?;
-        // GOAWAY must precede the refusal, or the retry can come back on this connection.
-        call.request_reconnect();
-        tokio::task::yield_now().await;
-        let refusal = finish(Err(Error::NoLeader.into()), &self.begin(call));
-        let reset = Response::new(ResponseBody::refused_after_headers());
-        Some(if call.fails_over() { reset } else { refusal })
     }
 
     async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
@@ -405,7 +371,7 @@ impl<F: Frontend> Services<F> {
         self.receive_or_refuse(call, tally, needs, move |_| is_local)
     }
 
-    /// Like [`Self::receive_with`]. `is_local` exempts a request from the early refusal if a ready member
+    /// Like [`Self::receive_with`]. `is_local` exempts a request from the early refusal if the member
     /// responds to it without a quorum, for example because it is invalid.
     pub(super) async fn receive_or_refuse<M: Message + Default + 'static>(
         &self,
@@ -432,45 +398,18 @@ impl<F: Frontend> Services<F> {
         if needs == Needs::Cluster
             && !self.member.can_serve()
             && let Some(entrant) = call.entrant(tally.started(), call.method.proposes(&request))
-            && !(self.member.is_ready(false) && is_local(&request))
+            && !is_local(&request)
         {
             let held = erase(self.member.hold_or_refuse(entrant)).await;
             held.map_err(|error| match call.method {
-                Method::Authenticate if call.fails_over() => retry_login(),
+                Method::Authenticate => retry_login(),
                 _ => error.into(),
             })?;
         }
-        self.wait_until_ready(needs, call.outwaits_start()).await?;
         if matches!(call.method, Method::Put | Method::Txn) {
             call.turn = self.admission.wait_for_turn(length + overhead).await;
         }
         Ok(request)
-    }
-
-    /// Waits until the member can serve a request with these requirements. See [`Call::outwaits_start`].
-    pub(super) async fn wait_until_ready(
-        &self,
-        needs: Needs,
-        outwaits_start: bool,
-    ) -> Result<(), Status> {
-        let local_only = needs != Needs::Cluster;
-        if needs != Needs::Nothing && !self.member.is_ready(local_only) {
-            // This path is rare. Boxing keeps the future of every call small.
-            erase(self.wait_for_start(outwaits_start && !local_only)).await?;
-        }
-        Ok(())
-    }
-
-    async fn wait_for_start(&self, ignores_timeout: bool) -> Result<(), Error> {
-        loop {
-            let ready = self
-                .stop
-                .run_until_cancelled(self.member.wait_until_ready());
-            match ready.await.ok_or(Error::Stopped)? {
-                Err(Error::NoLeader | Error::Timeout) if ignores_timeout => {}
-                result => return result,
-            }
-        }
     }
 
     /// Applies the learner, client version and leader checks that are common to all methods.
@@ -488,14 +427,7 @@ impl<F: Frontend> Services<F> {
             .count_client(kind, call.client_api_version()?);
         // The proxy finds a stuck member with this probe. To other calls, `no leader` is often final.
         let is_probe = call.method == Method::HealthCheck;
-        // A starting etcd does not respond at all, so its clients carry on with the other members.
-        let awaits_start = needs == Needs::Cluster && !self.member.is_ready(false);
-        if awaits_start {
-            call.request_reconnect();
-        }
-        let is_refused_later = awaits_start && call.fails_over();
         if call.requires_leader()
-            && !is_refused_later
             && (!self.member.has_or_expects_leader() || is_probe && self.member.is_stuck())
         {
             return Err(Error::NoLeader.into());
@@ -546,7 +478,7 @@ impl<F: Frontend> Prepared<ResponseBody> for PreparedCalls<F> {
 /// What a request requires of the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needs {
-    /// Any member can respond at any time.
+    /// Any member can respond, even if its data is corrupt.
     Nothing,
     /// The member's local data, however stale.
     LocalData,

@@ -53,7 +53,7 @@ fn renew_now<F: Frontend>(opened: &OpenStream<F>, call: &mut Call) -> Option<Byt
     let services = &opened.services;
     let tally = &opened.tally;
     let has_short_deadline = call.timeout.is_some_and(|timeout| timeout <= SETUP_DELAY);
-    if has_short_deadline || !services.member.is_ready(false) {
+    if has_short_deadline {
         return None;
     }
     let message = frame::first_complete_message(call.messages.peek())?;

@@ -60,7 +60,6 @@ impl<F: Frontend> Services<F> {
         let pb::SnapshotRequest {} = single_message(&mut call, &out.tally).await?;
         let caller = call.caller();
         let need = Requirement::Root;
-        let mut has_caught_up = self.member.is_ready(false);
         self.member.authorize(&caller, need).await?;
         let mut memory = reserve_download().await?;
         let started = Instant::now();
@@ -80,12 +79,6 @@ impl<F: Frontend> Services<F> {
         threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
         while let Some(message) = encoded.recv().await {
-            // A catch-up can reveal that the caller has no permission. It also writes newer values to
-            // free pages, which the copy includes.
-            if !has_caught_up {
-                has_caught_up = self.member.is_ready(false);
-                self.member.authorize(&caller, need).await?;
-            }
             out.send_encoded(message?).await;
         }
         memory.set_depends_on_client(false);

@@ -23,13 +23,11 @@ pub(super) struct OpenStream<F> {
     needs: Needs,
     timeout: Option<Duration>,
     requires_leader: bool,
-    outwaits_start: bool,
 }
 
 impl<F: Frontend> OpenStream<F> {
     pub fn new(services: Arc<Services<F>>, call: &Call, needs: Needs, tally: Arc<Tally>) -> Self {
         Self {
-            outwaits_start: call.outwaits_start(),
             services,
             tally,
             needs,
@@ -67,7 +65,7 @@ impl<F: Frontend> OpenStream<F> {
         body.delaying_headers(delays_headers)
     }
 
-    /// Runs `work` under the client's timeout once the member is ready, and records the result.
+    /// Runs `work` under the client's timeout, and records the result.
     pub fn run<W>(self, work: W) -> impl Future<Output = Result<(), Status>> + Send + 'static
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
@@ -78,14 +76,12 @@ impl<F: Frontend> OpenStream<F> {
             needs,
             timeout,
             requires_leader,
-            outwaits_start,
         } = self;
         let leader = requires_leader.then(|| Arc::clone(&services));
         // Each wrapping future reserves twice the size of the inner one, so box it to keep them
         // small.
         let work = Box::pin(work);
         let work = async move {
-            services.wait_until_ready(needs, outwaits_start).await?;
             if needs == Needs::Nothing {
                 return work.await;
             }

@@ -62,8 +62,8 @@ impl<F: Frontend> Endpoints<F> {
         if serializable && self.member.is_rebuilding() {
             return Ok(());
         }
-        if !serializable && self.awaits_auth.load(Ordering::Acquire) {
-            let reason = "authentication is not set up yet";
+        if !serializable && self.is_starting.load(Ordering::Acquire) {
+            let reason = "the member does not serve clients yet";
             return Err(Error::other(api::Code::Unavailable, reason));
         }
         // Unlike in etcd, a read waits for no disk, so it succeeds even while those of a quorum hang.

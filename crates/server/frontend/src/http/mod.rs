@@ -46,7 +46,8 @@ pub struct Endpoints<F> {
     debug: DebugOptions,
     /// Logs the first request for the v2 API.
     v2_hint: std::sync::Once,
-    awaits_auth: AtomicBool,
+    /// Set while only the metrics ports are served.
+    is_starting: AtomicBool,
 }
 
 impl<F: Frontend> Endpoints<F> {
@@ -69,12 +70,12 @@ impl<F: Frontend> Endpoints<F> {
             request_timeout,
             debug,
             v2_hint: std::sync::Once::new(),
-            awaits_auth: AtomicBool::new(false),
+            is_starting: AtomicBool::new(false),
         })
     }
 
-    /// Sets whether readiness checks fail because authentication is not set up yet.
-    pub fn set_awaits_auth(&self, awaits_auth: bool) {
-        self.awaits_auth.store(awaits_auth, Ordering::Release);
+    /// Sets whether readiness checks fail because the client ports are not served yet.
+    pub fn set_starting(&self, is_starting: bool) {
+        self.is_starting.store(is_starting, Ordering::Release);
     }
 }

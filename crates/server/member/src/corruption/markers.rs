@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::SnapshotImage;
-use data_dir::{DataDir, Error, Gap, Marker};
+use data_dir::{DataDir, Error, Marker};
 use disk::Fs;
 use mvcc::CorruptList;
 
@@ -19,10 +19,6 @@ pub(crate) struct Markers {
     pub corrupt: Option<CorruptList>,
     /// Why the majority contradicts this member.
     pub diverged: Option<String>,
-    /// Whether the log ended before the database at startup, although no volume was lost.
-    pub has_short_log: bool,
-    /// Whether the member had never published itself from this directory at startup.
-    pub is_unpublished: bool,
 }
 
 impl Markers {
@@ -33,8 +29,6 @@ impl Markers {
         Ok(Self {
             corrupt,
             diverged: state.quarantined,
-            has_short_log: state.gap == Some(Gap::ShortLog),
-            is_unpublished: state.is_unpublished,
         })
     }
 }

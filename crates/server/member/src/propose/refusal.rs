@@ -34,33 +34,23 @@ fn hold(remaining: Option<Duration>, request_timeout: Duration) -> Duration {
 impl Member {
     /// Implements [`member_api::State::hold_or_refuse`].
     pub(crate) async fn hold_entrant(&self, entrant: Entrant) -> Result<(), Error> {
-        let may_enter = || match entrant {
-            _ if self.is_stopping() => true,
-            Entrant::Retrying { .. } => self.can_serve(),
-            Entrant::Json => self.leadership.changes() > 0,
-        };
-        // etcd is silent until it has published itself, so it would not have received the call.
-        let may_refuse = self.limits.fast_failover || !self.serving.is_published();
-        if !may_refuse || may_enter() {
+        let may_enter = || self.is_stopping() || self.can_serve();
+        if !self.limits.fast_failover || may_enter() {
             return Ok(());
         }
         // Without memory for the hold, the bounded queues take the call like that of any other client.
         let Some(_charge) = overload::charge_delay(0) else {
             return Ok(());
         };
-        let timeout = self.limits.request_timeout;
-        let limit = match entrant {
-            Entrant::Retrying { remaining, .. } => hold(remaining, timeout),
-            Entrant::Json => timeout.saturating_sub(self.now()).max(MAX_SHORT_HOLD),
-        };
+        let limit = hold(entrant.remaining, self.limits.request_timeout);
         let attempt = self.begin_hold(entrant);
         let entered = self.runtime.timeout(limit, self.log.wait_until(may_enter));
         let entered = entered.await;
         attempt.end(entered.is_some());
-        entered.ok_or(match entrant {
-            Entrant::Retrying { is_range: true, .. } => Error::Timeout,
-            Entrant::Retrying { .. } => Error::DeadlineExceeded,
-            Entrant::Json => Error::NoLeader,
+        entered.ok_or(if entrant.is_range {
+            Error::Timeout
+        } else {
+            Error::DeadlineExceeded
         })
     }
 }

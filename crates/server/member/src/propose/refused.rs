@@ -123,7 +123,7 @@ impl Member {
     /// Begins to hold a call.
     pub(super) fn begin_hold(&self, entrant: Entrant) -> Attempt<'_> {
         let write = match entrant {
-            Entrant::Retrying {
+            Entrant {
                 remaining,
                 is_proposal: true,
                 ..

@@ -63,10 +63,6 @@ impl auth::Clock for Member {
 
 impl Auth for Member {
     async fn authorize(&self, caller: &Caller, requirement: Requirement<'_>) -> Result<(), Error> {
-        // Operators need the status and the member list most when a member cannot catch up.
-        if requirement != Requirement::Overview {
-            self.check_knows_users(caller)?;
-        }
         let check = || self.check_requirement(caller, requirement);
         match requirement {
             // A watcher is never checked again, and reads the history as soon as it exists.

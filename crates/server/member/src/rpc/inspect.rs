@@ -136,7 +136,7 @@ impl Member {
     where
         R: Future<Output = Result<T, Error>>,
     {
-        self.check_local_data(caller)?;
+        self.check_quarantine(caller)?;
         if self.has_leader() {
             self.runtime
                 .timeout(CATCH_UP_TIMEOUT, self.linearizable())

@@ -257,7 +257,7 @@ impl Member {
         self.check_quarantine(caller)?;
         match serializable {
             true if self.is_stopping() => Err(api::Error::Stopped),
-            true => self.check_local_data(caller),
+            true => Ok(()),
             false => self.linearizable().await,
         }
     }

@@ -158,7 +158,7 @@ impl Maintenance for Member {
         if self.is_stopping() {
             return Err(api::Error::Stopped);
         }
-        self.check_local_data(&member_api::Caller::Anonymous)?;
+        self.check_quarantine(&member_api::Caller::Anonymous)?;
         // The image is verified while it is sent, and would fail with a record whose repair is in progress.
         retry_after_repair(self, || std::future::ready(Ok(()))).await?;
         let store = Arc::clone(&self.store);

@@ -40,28 +40,6 @@ impl State for Member {
         self.node().leader() == self.id
     }
 
-    /// Returns whether the member can serve requests. Before it has published itself, its
-    /// permissions may be stale. Without a leader it cannot catch up, but its data and its
-    /// permissions are consistent with each other, and `allow_leaderless` accepts that.
-    fn is_ready(&self, allow_leaderless: bool) -> bool {
-        if self.serving.is_published() {
-            return true;
-        }
-        allow_leaderless && self.node().leader() == 0
-    }
-
-    async fn wait_until_ready(&self) -> Result<(), Error> {
-        let mut published = self.serving.published();
-        let limit = self.limits.request_timeout;
-        let published = async { published.wait_for(|published| *published).await.is_ok() };
-        match self.runtime.timeout(limit, published).await {
-            Some(true) => Ok(()),
-            _ if self.is_stopping() => Err(Error::Stopped),
-            _ if self.node().leader() == 0 => Err(Error::NoLeader),
-            _ => Err(Error::Timeout),
-        }
-    }
-
     fn is_stuck(&self) -> bool {
         self.limits.fast_failover && self.node().is_stuck()
     }
@@ -73,7 +51,7 @@ impl State for Member {
     }
 
     fn can_serve(&self) -> bool {
-        self.serving.is_published() && self.log.has_route() && !self.is_stuck()
+        self.log.has_route() && !self.is_stuck()
     }
 
     fn hold_or_refuse(&self, entrant: Entrant) -> impl Future<Output = Result<(), Error>> + Send {

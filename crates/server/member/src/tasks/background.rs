@@ -80,15 +80,6 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
     member.spawn(sweep_store);
     member.spawn(crate::write_gate::make_room);
     crate::tasks::versions::start(member, config.downgrade_check_time);
-    let auto_join = config.auto_join;
-    if config.serve_without_leader {
-        member.spawn(|member| async move {
-            member.extensions.before_serving().await;
-            if crate::serving::lacks_leader(&member, auto_join).await {
-                member.notify(Event::Leaderless);
-            }
-        });
-    }
     let config = config.clone();
     // One task begins and ends all recoveries, so that the end of one cannot cancel the next.
     member.spawn(|member| async move {
@@ -99,9 +90,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
         };
         if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;
-            member.record_first_publication().await;
             member.serving.publish();
-            member.log.notify_availability();
             // `etcdutl migrate` may have taken the database back to an earlier release.
             member.signals.cluster_version.notify_one();
             let announce = async {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
@@ -23,10 +22,6 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const TCP_KEEPALIVE_PERIOD: Duration = Duration::from_secs(15);
 /// Delay after a failed accept, which usually means that file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Size beyond which a connection's first request is not kept for another member.
-const MAX_REPLAY_BYTES: usize = 64 << 10;
-/// The header of a process that keeps its client port open only for health checks.
-const STAND_IN_HEADER: &[u8] = b"\r\nX-Stele-Stand-In:";
 
 /// Accepts and forwards connections forever. Unreachable members are retried at intervals of
 /// `retry`.
@@ -94,24 +89,10 @@ async fn forward(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
     if member.is_none() {
         member = dial_any(&picker).await;
     }
-    let Some((mut remote, mut member)) = member else {
+    let Some(mut member) = member else {
         return;
     };
     set_socket_options(&client);
-    let mut sent = Vec::new();
-    for _ in 1..picker.remotes().len() {
-        if !reaches_stand_in(&mut client, &mut member, &mut sent).await {
-            break;
-        }
-        deactivate(&remote, retry, "the endpoint serves only health checks");
-        let Some(next) = dial_active(&picker, retry).await else {
-            break;
-        };
-        (remote, member) = next;
-        // A stand-in executes nothing, so the request can be repeated. The next read reports a failure.
-        let _ = member.write_all(&sent).await;
-    }
-    drop(sent);
     // If either side fails, the other sees its connection close.
     let _ = tokio::io::copy_bidirectional_with_sizes(
         &mut client,
@@ -122,40 +103,12 @@ async fn forward(mut client: TcpStream, picker: Arc<Picker>, retry: Duration) {
     .await;
 }
 
-/// Forwards the client's bytes and appends them to `sent`, until the member responds. Returns whether
-/// the response, which stays unread, is that of a stand-in.
-async fn reaches_stand_in(
-    client: &mut TcpStream,
-    member: &mut TcpStream,
-    sent: &mut Vec<u8>,
-) -> bool {
-    let mut head = [0; 256];
-    while sent.len() < MAX_REPLAY_BYTES {
-        let start = sent.len();
-        sent.reserve(4 << 10);
-        tokio::select! {
-            biased;
-            length = member.peek(&mut head) => {
-                let head = &head[..length.unwrap_or(0)];
-                return head.starts_with(b"HTTP/1.1 503 ")
-                    && head.windows(STAND_IN_HEADER.len()).any(|it| it == STAND_IN_HEADER);
-            }
-            length = client.read_buf(sent) => if length.unwrap_or(0) == 0 {
-                break;
-            },
-        }
-        // A stand-in may close before the request's end. Its response is still readable.
-        let _ = member.write_all(&sent[start..]).await;
-    }
-    false
-}
-
 /// Dials active members until one accepts, and deactivates those that do not.
-async fn dial_active(picker: &Picker, retry: Duration) -> Option<(Arc<Remote>, TcpStream)> {
+async fn dial_active(picker: &Picker, retry: Duration) -> Option<TcpStream> {
     loop {
         let remote = picker.pick()?;
         match dial(&remote).await {
-            Ok(member) => return Some((remote, member)),
+            Ok(member) => return Some(member),
             Err(error) => deactivate(&remote, retry, &error),
         }
     }
@@ -173,7 +126,7 @@ fn deactivate(remote: &Remote, retry: Duration, error: &str) {
 
 /// Dials all members at once and returns the first connection. With no member active, waiting for `--retry-delay` would
 /// only prolong the outage. The slower dials continue, so every member that is back gets activated.
-async fn dial_any(picker: &Picker) -> Option<(Arc<Remote>, TcpStream)> {
+async fn dial_any(picker: &Picker) -> Option<TcpStream> {
     let (connected, mut connections) = mpsc::channel(1);
     for remote in picker.remotes() {
         let remote = Arc::clone(remote);
@@ -181,7 +134,7 @@ async fn dial_any(picker: &Picker) -> Option<(Arc<Remote>, TcpStream)> {
         tokio::spawn(async move {
             if let Ok(member) = activate(&remote).await {
                 // Only the first connection is used.
-                let _ = connected.try_send((remote, member));
+                let _ = connected.try_send(member);
             }
         });
     }

@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use testkit::ports::Port;
-use testkit::{Etcdctl, Server, Version, interop, need, own, wait, web};
+use testkit::{Etcdctl, Server, Version, interop, need, own, unserved, wait, web};
 
 use super::{FAST_HASHES, Files, ROOT, assert_fails, retry, run, status};
 use crate::auto_join::{Site, wipe};
@@ -16,6 +15,7 @@ const NOT_SEEDED: &str = "--initial-auth-file applies only to a new cluster";
 
 fn spawn(args: &[&str]) -> Server {
     Server::builder(own::etcd())
+        .metrics_port()
         .arg(FAST_HASHES)
         .args(args)
         .spawn()
@@ -43,74 +43,17 @@ fn seeded_user(server: &mut Server) -> String {
     name.to_owned()
 }
 
-fn assert_alive_and_unready(endpoint: &str) {
-    let paths = ["/livez", "/health?serializable=true", "/readyz", "/health"];
-    assert_eq!(
-        paths.map(|path| web::get(endpoint, path).status),
-        [200, 200, 503, 503]
-    );
-}
-
-fn assert_closed(server: &Server) {
-    let endpoint = server.endpoint();
-    assert_alive_and_unready(&endpoint);
-    assert_eq!(
-        web::send(&endpoint, "POST", "/v3/kv/range", &[]).status,
-        503
-    );
-    assert_eq!(web::get(&endpoint, "/console/").status, 503);
-    let get = [
-        "get",
-        "k",
-        "--consistency=s",
-        "--command-timeout=1s",
-        "--dial-timeout=1s",
-    ];
-    assert_fails(&run(server, &get), "deadline exceeded");
-    assert!(!server.log().contains("ready to serve client requests"));
-}
-
 #[test]
 fn only_liveness_probes_pass_while_the_leader_seeds() {
     let files = Files::with_user("ann");
-    let port = Port::reserve();
-    let metrics = format!("127.0.0.1:{}", port.number());
-    let listen = format!("--listen-metrics-urls=http://{metrics}");
-    let mut server = spawn(&[&files.flag(), &listen, "--enable-console", STALL]);
+    let mut server = spawn(&[&files.flag(), STALL]);
     server.wait_for_log(ROLES_EXIST);
-    assert_closed(&server);
-    assert_alive_and_unready(&metrics);
+    unserved::assert_silent(&server);
 
     server.remove_arg(STALL);
     server.respawn();
     assert_eq!(seeded_user(&mut server), "ann");
-    assert_eq!(web::get(&metrics, "/readyz").status, 200);
-}
-
-#[test]
-fn a_member_without_a_leader_serves_only_once_it_is_seeded() {
-    let files = Files::with_user("ann");
-    let mut site = Site::new(3, "http");
-    let hasty = "--election-timeout=100";
-    let mut first = spawn_member(
-        &mut site,
-        0,
-        &[&files.flag(), "--heartbeat-interval=20", hasty],
-    );
-    first.wait_for_log("serving peer traffic");
-    assert_closed(&first);
-
-    first.remove_arg(hasty);
-    first.respawn();
-    let mut second = spawn_member(&mut site, 1, &[&files.flag()]);
-    assert_eq!(seeded_user(&mut first), "ann");
-    second.kill();
-    first.respawn();
-    first.wait_for_log("found no leader");
-    assert_fails(
-        &run(&first, &["get", "k", "--consistency=s"]),
-        "user name is empty",
-    );
+    assert_eq!(web::get(&server.metrics_endpoint(), "/readyz").status, 200);
 }
 
 #[test]
@@ -220,7 +163,7 @@ fn a_half_seeded_cluster_that_was_put_to_use_waits_for_the_operator() {
     let new = spawn_member(&mut site, 1, &["--auto-join", &flag]);
     new.wait_for_log(ROLES_EXIST);
     new.wait_for_log("serving peer traffic");
-    assert_closed(&new);
+    unserved::assert_refuses(&new);
 
     retry(&open, &["auth", "apply", &files.path()]);
     retry(&open, &[ROOT, "auth", "enable"]);

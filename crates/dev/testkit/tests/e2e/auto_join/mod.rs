@@ -45,7 +45,7 @@ impl Site {
 
     pub fn spawn_as(&mut self, binary: &Path, at: usize, args: &[&str]) -> Server {
         let (client, peer) = self.ports[at].take().unwrap();
-        let mut builder = Server::builder(binary);
+        let mut builder = Server::builder(binary).metrics_port();
         if self.urls[at].starts_with("https") {
             builder = builder.secure_peers();
         }
@@ -135,9 +135,7 @@ fn log_line(server: &Server, parts: &[&str]) -> serde_json::Value {
     })
 }
 
-/// Checks that a process passes liveness probes, and no other.
+/// Checks that a process passes only liveness probes, and refuses the connections of clients.
 fn assert_alive_and_unready(server: &Server) {
-    let status = |path| testkit::web::get(&server.endpoint(), path).status;
-    let paths = ["/livez", "/health?serializable=true", "/readyz", "/health"];
-    assert_eq!(paths.map(status), [200, 200, 503, 503]);
+    testkit::unserved::assert_refuses(server);
 }

@@ -154,10 +154,11 @@ fn linked_directories_stay_in_place_and_a_restore_accepts_what_was_set_aside() {
 }
 
 #[test]
-fn a_gateway_repeats_a_request_that_reached_a_removed_member() {
+fn a_gateway_moves_on_from_a_removed_member() {
     let servers = form(3, &[]);
     remove(&servers, 2);
     log_line(&servers[2], &["stays idle"]);
+    assert_alive_and_unready(&servers[2]);
     let endpoints = [servers[2].endpoint(), servers[0].endpoint()];
     let gateway = Proxy::start(&own::etcd(), Kind::Gateway, &endpoints, &[]);
     for _ in 0..4 {

@@ -342,7 +342,6 @@ fn a_member_without_data_or_a_leader_serves_no_empty_reads() {
     servers[1].respawn();
     servers[0].respawn();
     log_line(&servers[0], &["serving peer traffic"]);
-    // This takes longer than the two election timeouts after which a voter serves without a leader.
     let output = etcdctl(&servers[0]).run(["get", "k", "--consistency=s", "--dial-timeout=5s"]);
     assert!(
         output.code != 0 || output.out() == "k\nv\n",

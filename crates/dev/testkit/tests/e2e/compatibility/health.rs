@@ -4,10 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::etcdserverpb::{
-    AlarmRequest, AlarmType, MemberListRequest, RangeRequest, StatusRequest,
-    alarm_request::AlarmAction,
-};
+use api::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use testkit::grpc::Clients;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, need, own, wait, web};
@@ -181,63 +178,6 @@ fn member_without_leader_matches_etcd() {
         .map(|path| probe(survivor, "GET", path))
         .into()
     });
-}
-
-/// etcd does not respond on its client port until there is a leader, so all probes hang. Stele
-/// serves the requests that need no leader.
-#[test]
-fn member_started_without_leader_serves_local_requests() {
-    const READY: &str = "ready to serve client requests";
-    let ours = own::etcd();
-    let mut cluster = Cluster::start(&[&ours, &ours], &[]);
-    let put = async |url: &str, key: &str| {
-        let start = std::time::Instant::now();
-        while let Err(error) = Clients::new(url).put(key, "v").await {
-            assert!(start.elapsed() < wait::TIMEOUT, "{error}");
-        }
-    };
-    let url = cluster.servers[0].url();
-    runtime().block_on(put(&url, "before"));
-    // Stop gracefully, so that the member has persisted its commit index.
-    cluster.servers[0].stop();
-    cluster.servers[1].kill();
-    let survivor = &mut cluster.servers[0];
-    survivor.respawn();
-    let endpoint = survivor.endpoint();
-    let reports_no_leader = || {
-        let response = web::try_send(&endpoint, "GET", "/health", &[]).ok()?;
-        response.text().contains("RAFT NO LEADER").then_some(())
-    };
-    wait::until(wait::TIMEOUT, reports_no_leader).expect("the missing leader is reported");
-    assert_eq!(web::get(&endpoint, "/health?serializable=true").status, 200);
-    let metrics = web::get(&endpoint, "/metrics").text();
-    assert!(metrics.contains("\netcd_server_has_leader 0"));
-    runtime().block_on(async {
-        let mut clients = Clients::new(&url);
-        let request = RangeRequest {
-            key: "before".into(),
-            serializable: true,
-            ..Default::default()
-        };
-        let response = clients.kv.range(request).await.unwrap();
-        assert_eq!(response.into_inner().count, 1);
-        let status = clients.maintenance.status(StatusRequest {}).await.unwrap();
-        assert!(status.into_inner().errors[0].contains("no leader"));
-        let list_request = MemberListRequest {
-            linearizable: false,
-        };
-        let members = clients.cluster.member_list(list_request).await.unwrap();
-        assert_eq!(members.into_inner().members.len(), 2);
-    });
-    // Tools that wait for this line expect a fully functional member.
-    assert!(!survivor.log().contains(READY), "{}", survivor.log());
-    // A request sent before the election completes once there is a leader.
-    std::thread::scope(|scope| {
-        scope.spawn(|| runtime().block_on(put(&url, "early")));
-        cluster.servers[1].respawn();
-    });
-    let ready = || cluster.servers[0].log().contains(READY).then_some(());
-    wait::until(wait::TIMEOUT, ready).expect("the member is ready");
 }
 
 #[test]

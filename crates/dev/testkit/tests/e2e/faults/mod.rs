@@ -20,6 +20,7 @@ mod outdated_permissions;
 mod refusals;
 mod request_ids;
 mod sigkill;
+mod silent_start;
 mod slow_commits;
 mod succession;
 mod tight_disks;

@@ -9,11 +9,8 @@ use api::etcdserverpb as pb;
 use client::{Client, Event};
 use testkit::grpc::{WatchStream, watch_key};
 use testkit::inject::links::Cut;
-use testkit::interop::{self, Version};
 use testkit::proxy::{Kind, Proxy};
-use testkit::raw::http::{Until, exchange};
-use testkit::raw::{self, RawConnection, Received, kind};
-use testkit::{Builder, Cluster, Server, need, own, wait, web};
+use testkit::{Builder, Cluster, Server, own, wait, web};
 
 use super::corruption::{clients, eventually, metric, put, status, value};
 use super::disruptions::enable_auth;
@@ -413,130 +410,6 @@ async fn put_that_is_delayed_across_a_leadership_transfer_succeeds() {
     }
 }
 
-#[test]
-fn member_that_starts_without_a_leader_refuses_json_calls_or_stays_silent() {
-    let mut cluster = Cluster::start(&vec![own::etcd(); 4], &[]);
-    cluster.servers.iter_mut().for_each(Server::kill);
-    cluster.servers[1].set_env("ETCD_SERVE_WITHOUT_LEADER", "false");
-    cluster.servers[..2].iter_mut().for_each(Server::respawn);
-    for server in &cluster.servers[..2] {
-        server.wait_for_log("failed to publish local member");
-    }
-    for path in ["/v3/kv/put", "/v3/watch"] {
-        let began = Instant::now();
-        let request = raw::http::request("POST", path, "", br#"{"key":"YQ=="}"#);
-        let response = exchange(&cluster.servers[0].endpoint(), &request, Until::End);
-        assert_eq!(response.status, 503);
-        assert!(response.text().contains("no leader"));
-        assert!(began.elapsed() < DEADLINE);
-    }
-    assert!(!cluster.servers[1].log().contains("found no leader"));
-    cluster.servers[2].respawn();
-    cluster.servers[1].wait_ready().unwrap();
-}
-
-/// nginx takes a server out of its rotation if it resets a stream before the response headers.
-#[tokio::test(flavor = "multi_thread")]
-async fn starting_member_refuses_a_stream_after_its_headers_and_the_client_retries() {
-    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
-    cluster.servers.iter_mut().for_each(Server::kill);
-    cluster.servers[0].respawn();
-    let server = &cluster.servers[0];
-    server.wait_for_log("found no leader");
-    let client = Client::builder([server.url()]).build().await.unwrap();
-    let client = client.without_deadline();
-    let mut range = client.range_stream(read(false)).await.unwrap();
-
-    let mut request = tonic::Request::new(tokio_stream::pending::<pb::WatchRequest>());
-    let version = "3.7".parse().unwrap();
-    request.metadata_mut().insert("client-api-version", version);
-    let mut headers = clients(server).watch.watch(request).await.unwrap();
-    headers.get_mut().message().await.unwrap_err();
-
-    // The range is older than the watch, so it has been refused too.
-    cluster.servers[1].restart().unwrap();
-    assert!(range.message().await.unwrap().is_some());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn range_stream_of_go_client_waits_for_a_starting_member_or_is_refused_in_time() {
-    let binary = need!(interop::etcdctl(Version::V37));
-    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
-    put(&mut clients(&cluster.servers[0]), "k", "v").await;
-    cluster.servers.iter_mut().for_each(Server::kill);
-    cluster.servers[0].respawn();
-    let server = &cluster.servers[0];
-    server.wait_for_log("found no leader");
-    let etcdctl = server.etcdctl(binary);
-    let args = [
-        "get",
-        "k",
-        "--stream",
-        "--dial-timeout=60s",
-        "--command-timeout=60s",
-    ];
-    let list = tokio::task::spawn_blocking(move || etcdctl.run(args));
-
-    // A shorter deadline must leave time for a retry, which GOAWAY sends to another member.
-    let headers = [
-        ("client-api-version", "3.7"),
-        ("user-agent", "grpc-go/1.83"),
-        ("grpc-timeout", "5S"),
-    ];
-    let headers = raw::call_headers("/etcdserverpb.KV/RangeStream", &headers);
-    let mut connection = RawConnection::http2(&server.endpoint()).await.unwrap();
-    let sent = connection.frame(kind::HEADERS, raw::END_HEADERS, 1, &headers);
-    sent.await.unwrap();
-    for wanted in [kind::GOAWAY, kind::RST_STREAM] {
-        let received = connection.next_of(wanted, wait::TIMEOUT).await;
-        assert!(matches!(received, Received::Frame(_)), "{received:?}");
-    }
-
-    cluster.servers[1].restart().unwrap();
-    assert_eq!(list.await.unwrap().ok(), "k\nv\n");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn member_that_starts_without_a_leader_fails_no_grpc_call_for_good() {
-    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--fast-failover=false"]);
-    cluster.servers.iter_mut().for_each(Server::kill);
-    cluster.servers[0].respawn();
-    let server = &cluster.servers[0];
-    server.wait_for_log("found no leader");
-    let began = Instant::now();
-    status(server).await;
-    // Meanwhile, `pick_first` has tried two more addresses.
-    assert!(began.elapsed() > Duration::from_millis(500));
-    let mut plain = WatchStream::open(&clients(server), watch_key("k", 1))
-        .await
-        .unwrap();
-    let request_timeout = tokio::time::sleep(Duration::from_millis(7500));
-
-    for adapt in [Client::with_leader, Client::clone] {
-        // On an older connection, the watch could race with GOAWAY.
-        let client = adapt(&one_attempt(server).await);
-        let watch = async { client.watch_stream().await?.message().await };
-        let error = watch.await.unwrap_err();
-        assert!(error.to_string().contains("REFUSED_STREAM"), "{error}");
-        assert_eq!(
-            client.put(write("refused")).await,
-            Err(Error::DeadlineExceeded.into())
-        );
-        let login = client.relay("/etcdserverpb.Auth/Authenticate", Vec::new().into());
-        let error = login.await.unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .contains("there is no connection available"),
-            "{error}"
-        );
-    }
-    request_timeout.await;
-    cluster.servers[1].restart().unwrap();
-    assert_recovers(&cluster.servers[0]).await;
-    assert!(plain.expect().await.created);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_require_a_leader_and_probes_outlast_an_early_election() {
     let mut cluster = Cluster::start(&vec![own::etcd(); 3], &[]);
@@ -575,21 +448,4 @@ async fn calls_that_require_a_leader_and_probes_outlast_an_early_election() {
     }
     put(&mut clients(server), "k", "new").await;
     assert_eq!(watch.message().await.unwrap().unwrap().events.len(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn member_that_starts_without_a_leader_releases_the_clients_of_a_gateway() {
-    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
-    cluster.servers.iter_mut().for_each(Server::kill);
-    cluster.servers[0].respawn();
-    let healthy = Cluster::start(&[own::etcd()], &[]);
-    cluster.servers[0].wait_for_log("found no leader");
-    let endpoints = [&cluster, &healthy].map(|cluster| cluster.servers[0].endpoint());
-    let gateway = Proxy::start(&own::etcd(), Kind::Gateway, &endpoints, &[]);
-    // Round robin gives the starting member to one of two consecutive connections.
-    for _ in 0..2 {
-        let builder = Client::builder([gateway.endpoint()]).timeout(wait::TIMEOUT);
-        let client = builder.build().await.unwrap();
-        client.put(write("k")).await.unwrap();
-    }
 }

@@ -196,7 +196,6 @@ fn a_lost_quorum_is_explained_in_a_few_lines() {
     assert!(explained.is_some(), "{}", read());
 
     cluster.servers[0].kill();
-    cluster.servers[0].add_arg("--serve-without-leader=false");
     cluster.servers[0].respawn();
     await_error(etcdctl, "get k", SILENT);
     assert_silence_is_explained_once(&cluster.servers[0], &cluster.servers[1]);

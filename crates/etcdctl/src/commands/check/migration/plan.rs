@@ -2,9 +2,6 @@
 
 use super::facts::{Acceptance, Certificate, Cluster, Member, Release, Server, V2};
 
-/// Makes a member that starts without a leader as silent as the etcd that it replaces.
-const SILENT_START: &str = "--serve-without-leader=false";
-
 /// The procedure for a cluster.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -13,7 +10,7 @@ pub struct Plan {
     /// The names of the members that still run etcd, in the order of their replacement.
     pub order: Vec<String>,
     pub steps: Vec<Step>,
-    /// Where to set `flags`, and what they cost. Empty if no member remains to be replaced.
+    /// Where to set `flags`. Empty if there are none, or if no member remains to be replaced.
     pub settings: String,
     /// How to return to the old binary.
     pub rollback: String,
@@ -57,17 +54,15 @@ impl Plan {
             )
         };
         let reads_log = cluster.members.len() > 1 && cluster.certificates.iter().any(is_unverified);
-        let replaces = !pending.is_empty();
-        let silent_start = replaces.then(|| SILENT_START.to_owned());
-        let flags: Vec<String> = flag.iter().cloned().chain(silent_start).collect();
+        let flags: Vec<String> = flag.iter().cloned().collect();
         let replace =
             |(member, server): &Running<'_>| replacement(member, server, &flags, reads_log);
         steps.extend(pending.iter().map(replace));
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
             steps,
-            settings: if replaces {
-                settings(holds_version.then_some(version))
+            settings: if holds_version && !pending.is_empty() {
+                settings(version)
             } else {
                 String::new()
             },
@@ -78,17 +73,12 @@ impl Plan {
     }
 }
 
-/// Says where to set the flags. `acts_as` is the value of `--act-as-release`, if that is one of them.
-fn settings(acts_as: Option<Release>) -> String {
-    let release = acts_as.map(|release| format!("`act-as-release: \"{release}\"` and "));
+/// Says where to set `--act-as-release`.
+fn settings(release: Release) -> String {
     format!(
-        "Set each new flag in one place only. A variable such as ETCD_SERVE_WITHOUT_LEADER beside \
-         the same flag is fatal. A member with a configuration file ignores flags and variables, so \
-         write {}`serve-without-leader: false` into that file. With {SILENT_START}, a member that \
-         starts without a leader is silent, as etcd is, so that clients and kubeadm do not take it \
-         for a working one. The cost is that it serves no status, snapshot or serializable read \
-         until it has a leader.",
-        release.unwrap_or_default()
+        "Set the new flag in one place only. The variable ETCD_ACT_AS_RELEASE beside the flag is \
+         fatal. If a member has a configuration file, write `act-as-release: \"{release}\"` into \
+         that file."
     )
 }
 
@@ -153,7 +143,10 @@ fn replacement(member: &Member, server: &Server, flags: &[String], reads_log: bo
         ("health", "is healthy")
     };
     commands.push(etcdctl(server, &format!("endpoint {probe}")));
-    let flags = flags.join(" ");
+    let added = match flags {
+        [] => String::new(),
+        flags => format!(" plus {}", flags.join(" ")),
+    };
     let log = if reads_log {
         " Do not continue if it logs \"other Stele members will reject this member's peer certificate\"."
     } else {
@@ -161,7 +154,7 @@ fn replacement(member: &Member, server: &Server, flags: &[String], reads_log: bo
     };
     Step {
         text: format!(
-            "Stop {}{inspect} and start Stele with the same flags plus {flags}. Wait until it \
+            "Stop {}{inspect} and start Stele with the same flags{added}. Wait until it \
              {goal}, and then run this check again.{log}",
             member.name
         ),
@@ -187,7 +180,7 @@ fn rollback(version: Release) -> String {
         format!("This works while the cluster version is {version}.")
     };
     format!(
-        "Stop one member at a time, remove --act-as-release, --serve-without-leader and all other \
+        "Stop one member at a time, remove --act-as-release and all other \
          flags that only Stele has, because etcd rejects them, and start it with etcd {version}. {limit} \
          Before etcd starts, also remove a leftover --force-new-cluster, which it obeys at every start."
     )

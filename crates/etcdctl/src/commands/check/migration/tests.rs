@@ -200,17 +200,11 @@ fn an_unfinished_downgrade_needs_restarts_and_not_patience() {
 
 #[test]
 fn the_plan_names_every_flag_for_a_configuration_file_and_repeats_the_check() {
-    for (release, lines) in [
-        (
-            Release(3, 5),
-            "`act-as-release: \"3.5\"` and `serve-without-leader: false`",
-        ),
-        (Release::OWN, "`serve-without-leader: false`"),
-    ] {
+    for (release, has_flag) in [(Release(3, 5), true), (Release::OWN, false)] {
         let plan = judge(release, |_| {}).plan.unwrap();
-        let expected = format!("write {lines} into that file");
-        assert!(plan.settings.contains(&expected), "{}", plan.settings);
-        assert_eq!(lines.matches(": ").count(), plan.flags.len());
+        let expected = "write `act-as-release: \"3.5\"` into that file";
+        assert_eq!(plan.settings.contains(expected), has_flag);
+        assert_eq!(plan.flags.len(), usize::from(has_flag));
         let steps = plan.steps.iter();
         let repeats = steps.filter(|step| step.text.contains("run this check again"));
         assert_eq!(repeats.count(), 3);

@@ -84,10 +84,8 @@ impl<F: Frontend> Gateway<F> {
         }
         let member = self.services.member();
         let anonymous = Caller::Anonymous;
-        // This rejection is final, so it is not for a member that cannot tell yet.
-        if let Ok(()) | Err(api::Error::NoLeader) =
-            member.authorize(&anonymous, Requirement::User).await
-        {
+        let identified = member.authorize(&anonymous, Requirement::User).await;
+        if identified.is_ok() {
             return None;
         }
         let route = path.splitn(3, '/').nth(2).and_then(::json_gateway::route);
@@ -125,8 +123,7 @@ impl<F: Frontend> Gateway<F> {
         };
         let member = self.services.member();
         // A write must not outlive its client while it waits for a leader.
-        let lacks_leader = !member.reaches_leader() || !member.is_ready(false);
-        if lacks_leader || route.is_some_and(is_blocking) {
+        if !member.reaches_leader() || route.is_some_and(is_blocking) {
             body.set_blocking();
         }
         let method = effective_method(request);

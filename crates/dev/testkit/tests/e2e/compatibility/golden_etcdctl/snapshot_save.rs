@@ -3,10 +3,11 @@
 use std::io::{self, Read as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::process::Stdio;
 
 use testkit::etcdctl::{Etcdctl, Output};
 use testkit::ports::Port;
-use testkit::{Server, own, wait};
+use testkit::{Server, guard, own, wait};
 
 fn save(endpoint: &str, dir: &Path, dial_timeout: &str) -> Output {
     let mut client = Etcdctl::new(own::etcdctl(), endpoint);
@@ -57,18 +58,38 @@ fn snapshot_save_gives_up_when_the_stream_stalls() {
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
+/// The runs share one outage, because the default wait takes a minute.
 #[test]
-fn snapshot_save_waits_for_a_new_member_without_a_leader_until_the_command_timeout() {
+fn snapshot_save_gives_up_on_a_silent_member_unless_a_timeout_is_longer() {
     let mut site = crate::auto_join::Site::new(2, "http");
-    let hasty = ["--heartbeat-interval=20", "--election-timeout=100"];
-    let server = site.spawn_as(&own::etcd(), 0, &hasty);
-    server.wait_for_log("found no leader");
+    let server = site.spawn_as(&own::etcd(), 0, &[]);
+    server.wait_for_log("serving peer traffic");
     let client = server.etcdctl(own::etcdctl());
-    let output = client.run(["snapshot", "save", "s.db", "--command-timeout=5s"]);
-    assert_eq!(output.code, 5);
-    assert!(
-        output.err().contains("deadline exceeded"),
-        "{}",
-        output.err()
-    );
+    let start = |args: &[&str]| {
+        let mut command = client.command([&["snapshot", "save"], args].concat());
+        let child = command.stderr(Stdio::piped()).spawn().unwrap();
+        guard::watch(&child);
+        child
+    };
+    let patient = [
+        start(&["dial.db", "--dial-timeout=5m"]),
+        start(&["command.db", "--command-timeout=5m"]),
+    ];
+    let hasty = client.run(["snapshot", "save", "s.db", "--command-timeout=2s"]);
+    assert_eq!(hasty.code, 5);
+    assert!(hasty.err().contains("deadline exceeded"), "{}", hasty.err());
+
+    let mut default = start(&["default.db"]);
+    let status = wait::until(3 * wait::TIMEOUT, || default.try_wait().unwrap());
+    assert_eq!(status.expect("it gives up").code(), Some(5));
+    let err = io::read_to_string(default.stderr.unwrap()).unwrap();
+    let tried = format!("no connection to {} within 1m0s", server.endpoint());
+    assert!(err.lines().last().unwrap().contains(&tried), "{err}");
+    assert!(!server.home().join("default.db").exists());
+
+    let _second = site.spawn_as(&own::etcd(), 1, &[]);
+    for child in patient {
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
 }

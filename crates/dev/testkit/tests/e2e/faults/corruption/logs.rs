@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use testkit::interop::{self, Version};
-use testkit::{Cluster, Server, files, need, own, wait};
+use testkit::{Builder, Cluster, Server, files, need, own, wait};
 
-use super::{HEALTHY, clients, error_with, errors_until, metric, put, status, value};
+use super::{HEALTHY, clients, errors_until, put, starting_metric, status, value};
 
 const PAGE_BYTES: usize = 4096;
 /// Pages of a database just above 256 MiB.
@@ -29,7 +29,11 @@ pub(super) fn copy(from: &Path, to: &Path) {
 /// Starts three members, then stops the last one and gives it an old WAL that lacks entries it has
 /// acknowledged and applied.
 async fn with_an_older_log(others: PathBuf) -> Cluster {
-    let mut cluster = Cluster::start(&[others.clone(), others, own::etcd()], &[]);
+    let mut cluster = Cluster::start_with(
+        &[others.clone(), others, own::etcd()],
+        &[],
+        Builder::metrics_port,
+    );
     cluster.move_leader(0).await;
     let mut leader = clients(&cluster.servers[0]);
     put(&mut leader, "filler", &filler()).await;
@@ -88,9 +92,11 @@ async fn a_member_with_an_older_log_does_not_vote_also_after_a_restart() {
     };
     for _ in 0..2 {
         cluster.servers[2].respawn();
-        error_with(&cluster.servers[2], "the write-ahead log is incomplete").await;
         cluster.servers[2].wait_for_log("waiting for a leader without voting");
-        assert_eq!(metric(&cluster.servers[2], "stele_log_incomplete"), 1);
+        assert_eq!(
+            starting_metric(&cluster.servers[2], "stele_log_incomplete"),
+            1
+        );
         let before = campaigns(&cluster);
         super::eventually(async || {
             (campaigns(&cluster) > before + 1)

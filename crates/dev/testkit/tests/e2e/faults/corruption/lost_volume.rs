@@ -7,7 +7,7 @@ use testkit::inject::links::Shape;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, need, own};
 
-use super::{clients, error_with, errors_until, eventually, put, value};
+use super::{clients, errors_until, eventually, put, value};
 
 /// Kills a member, deletes its data and configures it to join, as Helm charts do.
 fn wipe(server: &mut Server) {
@@ -45,7 +45,6 @@ async fn elects_no_lagging_member(lagging: PathBuf) {
     for _ in 0..2 {
         cluster.servers[2].kill();
         cluster.servers[2].respawn();
-        error_with(&cluster.servers[2], "the write-ahead log is incomplete").await;
         cluster.servers[2].wait_for_log("--integrity-report-only lets it vote");
         await_campaigns(&cluster.servers[1], 2).await;
     }

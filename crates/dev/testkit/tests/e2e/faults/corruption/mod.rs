@@ -74,7 +74,17 @@ async fn error_with(server: &Server, fragment: &str) -> String {
 
 /// The sum of a metric's series.
 pub(crate) fn metric(server: &Server, name: &str) -> u64 {
-    let metrics = scrape::scrape(&server.endpoint());
+    metric_at(&server.endpoint(), name)
+}
+
+/// Like [`metric`], for a member that may serve only its metrics port yet.
+fn starting_metric(server: &Server, name: &str) -> u64 {
+    server.wait_for_log("serving metrics");
+    metric_at(&server.metrics_endpoint(), name)
+}
+
+fn metric_at(endpoint: &str, name: &str) -> u64 {
+    let metrics = scrape::scrape(endpoint);
     let sum = metrics
         .get(name)
         .map(|family| family.samples.values().sum::<f64>());

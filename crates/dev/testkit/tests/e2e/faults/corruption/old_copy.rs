@@ -6,11 +6,11 @@ use api::raftpb::{Message, MessageType};
 use prost::Message as _;
 use testkit::interop::{self, Version};
 use testkit::raw::http as raw_http;
-use testkit::{Cluster, Server, need, own};
+use testkit::{Builder, Cluster, Server, need, own};
 
 use super::logs::copy;
 use super::lost_volume::await_campaigns;
-use super::{clients, error_with, errors_until, eventually, put, status, value};
+use super::{clients, error_with, errors_until, eventually, put, starting_metric, status, value};
 
 const NOTICED: &str = "is an old copy";
 const CAUGHT_UP: &str = "voting again";
@@ -90,7 +90,7 @@ let release = api::RELEASE;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_member_stops_voting_whenever_it_has_lost_entries_and_also_after_a_restart() {
-    let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
+    let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &[], Builder::metrics_port);
     cluster.move_leader(0).await;
     let leader = cluster.member_id(0).await;
     reveal_loss(&cluster.servers[2], leader).await;
@@ -101,10 +101,17 @@ async fn a_running_member_stops_voting_whenever_it_has_lost_entries_and_also_aft
     cluster.servers[..2].iter_mut().for_each(Server::kill);
     reveal_loss(&cluster.servers[2], leader).await;
     cluster.servers[1].respawn();
+    error_with(&cluster.servers[2], "the write-ahead log is incomplete").await;
     for _ in 0..2 {
-        error_with(&cluster.servers[2], "the write-ahead log is incomplete").await;
         await_campaigns(&cluster.servers[1], 2).await;
-        assert_eq!(status(&cluster.servers[1]).await.leader, 0);
+        assert_eq!(
+            starting_metric(&cluster.servers[2], "stele_log_incomplete"),
+            1
+        );
+        assert_eq!(
+            starting_metric(&cluster.servers[1], "etcd_server_has_leader"),
+            0
+        );
         cluster.servers[2].kill();
         cluster.servers[2].respawn();
     }

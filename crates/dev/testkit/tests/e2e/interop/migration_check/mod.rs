@@ -22,8 +22,6 @@ const SAFE: i32 = 0;
 const UNKNOWN: i32 = 2;
 const NOT_SAFE: i32 = 6;
 
-const SILENT_START: &str = "--serve-without-leader=false";
-
 /// The JSON output of one run.
 struct Report(Value);
 
@@ -167,7 +165,7 @@ macro_rules! healthy_releases {
         async fn $test() {
             let binary = need!(interop::etcd(Version::$version));
             let held: &[&str] = &$flags;
-            let flags = json!([held, &[SILENT_START]].concat());
+            let flags = json!(held);
             let report = healthy(&binary, &$findings, flags).await;
             assert_eq!(report.0["cluster_version"], Version::$version.minor());
             assert_eq!(report.0["plan"]["order"].as_array().unwrap().len(), 3);
@@ -214,11 +212,10 @@ fn the_text_report_has_the_verdict_and_the_steps() {
         "Verdict: safe to replace (warning: quorum, v2; skipped: hashes)",
         "2. Restart m1 with the old binary and --enable-v2=false",
         "3. Stop m1, check that it has no v2 keys, and start Stele with the same flags plus \
-         --act-as-release=3.3 --serve-without-leader=false.",
-        "Set each new flag in one place only",
-        "write `act-as-release: \"3.3\"` and `serve-without-leader: false` into that file",
+         --act-as-release=3.3.",
+        "Set the new flag in one place only",
+        "write `act-as-release: \"3.3\"` into that file",
         "Wait until it is healthy, and then run this check again.",
-        "The cost is that it serves no status",
         &health,
         "To go back:",
         "To finish:",
@@ -307,7 +304,7 @@ async fn under_load(old: &Path, newer: &Path, flag: &str, pending: usize) {
     cluster.servers[2].restart_as(newer).unwrap();
     let server = &cluster.servers[0];
     let report = await_report(server, &["--command-timeout=20s"], SAFE, &[]);
-    assert_eq!(report.0["plan"]["flags"], json!([flag, SILENT_START]));
+    assert_eq!(report.0["plan"]["flags"], json!([flag]));
     assert_eq!(report.0["plan"]["order"].as_array().unwrap().len(), pending);
 
     let is_done = Arc::new(AtomicBool::new(false));

@@ -46,7 +46,7 @@ const DENIALS: [Error; 3] = [
     Error::NotSupportedForLearner,
 ];
 
-/// How long a call may wait. A starting member holds the calls that need a quorum for much longer.
+/// How long a call may wait. A member without a leader holds the calls that need one for much longer.
 /// On a busy machine this can hide a fault, but it cannot fail the test.
 const PATIENCE: Duration = Duration::from_millis(1500);
 

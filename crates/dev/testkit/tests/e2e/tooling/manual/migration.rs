@@ -10,8 +10,8 @@ pub const FROM_ETCD: &str = "docs/migrating/from-etcd.md";
 const KUBEADM: &str = "docs/migrating/kubeadm.md";
 
 /// The setting that the procedures add exactly once, as a variable and as a flag.
-const SILENT_VARIABLE: &str = "ETCD_SERVE_WITHOUT_LEADER=false";
-const SILENT_FLAG: &str = "--serve-without-leader=false";
+const VARIABLE: &str = "ETCD_ACT_AS_RELEASE=";
+const FLAG: &str = "--act-as-release=";
 
 /// Runs a block that restarts a member on each host in turn, twice on the first.
 fn roll(hosts: &mut Hosts, block: &str) {
@@ -33,7 +33,7 @@ fn replace(hosts: &mut Hosts, version: Version) {
     roll(hosts, &replace);
     for host in hosts.all() {
         let settings = hosts.read(host, "etc/default/etcd");
-        assert_eq!(settings.matches(SILENT_VARIABLE).count(), 1, "{settings}");
+        assert_eq!(settings.matches(VARIABLE).count(), 1, "{settings}");
     }
     hosts.eventually(1, &check, "All members already run Stele.");
     hosts.wait_for_cluster_version(version.minor());
@@ -47,7 +47,7 @@ fn roll_back(hosts: &mut Hosts, version: Version) {
         let server = format!("\"etcdserver\":\"{}\"", version.release());
         hosts.wait_for_http(host, "/version", &server);
         let settings = hosts.read(host, "etc/default/etcd");
-        assert!(!settings.contains("ACT_AS") && !settings.contains(SILENT_VARIABLE));
+        assert!(!settings.contains(VARIABLE));
         let endpoint = hosts.endpoint(host);
         let get = format!("ETCDCTL_ENDPOINTS={endpoint} stele/etcdctl get --prefix written-by");
         hosts.eventually(host, &get, "written-by\netcd\nwritten-by-2\nstele\n");
@@ -151,7 +151,7 @@ fn a_kubeadm_manifest_is_replaced_and_rolled_back() {
             hosts.ok(1, block);
             hosts.ok(1, "kubelet");
             hosts.eventually(1, "stele/etcdctl check migration", server);
-            assert_eq!(hosts.read(1, MANIFEST).matches(SILENT_FLAG).count(), flags);
+            assert_eq!(hosts.read(1, MANIFEST).matches(FLAG).count(), flags);
             assert_eq!(
                 hosts.ok(1, "ls -A /etc/kubernetes/manifests"),
                 "etcd.yaml\n"
