@@ -249,6 +249,7 @@ impl World {
     /// Checks that a member reacts only to faults that it really has, and never raises an alarm.
     pub fn check_reactions(&mut self, member: usize) {
         self.check_withholding(member);
+        self.check_withdrawal(member);
         if self.hosts[member].reports_divergence()
             && !self.operators.has_diverged
             && !self.hosts.iter().any(|host| host.damage.has_happened())
@@ -387,28 +388,19 @@ impl World {
             self.require_write();
         }
         if intact_stele_members > voters.len() / 2 {
-            self.require_divergence_report();
+            self.require_withdrawals();
             self.expose_diverged_members();
         }
     }
 
-    /// Waits, without any write, until every diverged member reports an error.
-    fn require_divergence_report(&mut self) {
-        self.wait_until("a quiet cluster reports its divergence", |world| {
-            let mut diverged = world.running().filter(|(_, process)| process.is_diverged());
-            world.operators.lacks_healthy_source
-                || diverged.all(|(at, process)| {
-                    process.member.is_quarantined() || world.hosts[at].reports_divergence()
-                })
-        });
-    }
-
-    /// Writes until every diverged member has detected its divergence.
+    /// Writes until every diverged member has proof of its divergence.
     fn expose_diverged_members(&mut self) {
         let unaware = |world: &Self| {
             let mut running = world.running();
             running
-                .find(|(_, process)| process.is_diverged() && !process.member.is_quarantined())
+                .find(|(_, process)| {
+                    process.is_diverged() && !process.member.condition().is_fatal()
+                })
                 .map(|(at, _)| at)
         };
         for _ in 0..400 {
@@ -424,7 +416,7 @@ impl World {
             self.run_until(self.now + 30 * MS);
         }
         self.oracle.report_violation(format!(
-            "member {:?} serves data that the majority contradicts",
+            "member {:?} ignores that the majority contradicts its digests",
             unaware(self)
         ));
     }

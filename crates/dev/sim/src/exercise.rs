@@ -31,6 +31,7 @@ const SAFEGUARDS: &[(Action, &str)] = &[
     (Action::TryLateRepair, "member is no longer quarantined"),
     (Action::Damage, "transferring leadership because this member's data is corrupt"),
     (Action::Diverge, "data differs from a peer's"),
+    (Action::Diverge, "member has withdrawn"),
     (Action::Diverge, "the majority of the voters contradicts this member's data"),
     (Action::Diverge, "none has the majority"),
     (Action::Diverge, "a member has given its data up"),

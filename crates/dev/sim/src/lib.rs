@@ -67,6 +67,7 @@ mod trials;
 mod versions;
 mod watcher;
 mod wipe;
+mod withdrawal;
 mod work;
 pub mod world;
 

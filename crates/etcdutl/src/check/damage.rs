@@ -139,13 +139,20 @@ impl Inspection {
         let quarantined = self.state.quarantined.as_ref().map(|reason| {
             format!("This member is quarantined, so it votes but serves no data: {reason}. Remove it and re-add it.")
         });
+        let withdrawn = self.state.withdrawn.as_ref().map(|reason| {
+            format!("This member has withdrawn, so it votes but serves no data: {reason}. Replace it, or start it with --integrity-report-only if its data is right.")
+        });
         let records = "The database has corrupt records. Start the member so that a peer can repair them, or overwrite their keys \
                        and compact. etcd, and a restore from this database, would accept the corrupt bytes.";
         let records = self
             .state
             .is_corrupt(self.applied())
             .then(|| records.into());
-        let texts = stopped.or(quarantined).into_iter().chain(records);
+        let texts = stopped
+            .or(quarantined)
+            .or(withdrawn)
+            .into_iter()
+            .chain(records);
         texts.map(|text| Effect::Withholds.of(text)).collect()
     }
 }

@@ -304,7 +304,7 @@ impl Backups {
         let now = member.now();
         let condition = member.condition();
         let poll = self.settings.poll_interval + 2 * member.intervals.peer_request;
-        // Such a member still writes if no other can, because the minority may be right.
+        // Unless it has withdrawn, such a member still writes if no other can: the minority may be right.
         let is_in_doubt = condition == Condition::Degraded || self.differs_from_majority();
         let shared = self.shared();
         let has_yielded = shared.objection(&self.settings).is_some();

@@ -1,6 +1,7 @@
 //! Fingerprint comparison, which finds divergence without waiting for further writes.
 //!
-//! It only reports. After a rollback of volumes, the minority can be the side that has the acknowledged writes.
+//! A difference does not say who is right: after a rollback of volumes, the minority can be the side that has the
+//! acknowledged writes. [`crate::withdrawal`] acts on the comparisons, and so changes no data.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +10,7 @@ use go_compat::Hex;
 use member::extension::Fingerprint;
 
 use crate::Integrity;
-use crate::survey::Survey;
+use crate::survey::{Report, Survey};
 
 /// The last conclusive comparison with each peer; `None` if it found no difference.
 pub(crate) type Comparisons = BTreeMap<u64, Option<Difference>>;
@@ -18,8 +19,45 @@ pub(crate) type Comparisons = BTreeMap<u64, Option<Difference>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
     pub peer: u64,
-    own: Fingerprint,
-    theirs: Fingerprint,
+    pub own: Fingerprint,
+    pub theirs: Fingerprint,
+}
+
+/// The conclusive result of a comparison with one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// Both had the same keys after the entry with this index.
+    Equal(u64),
+    Different(Difference),
+}
+
+impl Comparison {
+    pub const fn difference(self) -> Option<Difference> {
+        match self {
+            Self::Equal(_) => None,
+            Self::Different(difference) => Some(difference),
+        }
+    }
+}
+
+impl Difference {
+    /// Returns whether the peers of two differences have the same keys.
+    ///
+    /// In a busy cluster, each peer reports another entry. The hash is an XOR over the keys, so peers
+    /// that agree differ from this member by the same bits, until a write changes a key that differs.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        have_diverged(self.theirs, other.theirs).map_or_else(
+            || self.offset().is_some() && self.offset() == other.offset(),
+            |differ| !differ,
+        )
+    }
+
+    /// Returns by how much the revisions and the hashes differ, if both belong to one entry.
+    fn offset(&self) -> Option<(i64, u64)> {
+        let Self { own, theirs, .. } = self;
+        let revisions = theirs.revision.wrapping_sub(own.revision);
+        (own.index == theirs.index).then_some((revisions, theirs.keys ^ own.keys))
+    }
 }
 
 impl fmt::Display for Difference {
@@ -68,15 +106,11 @@ impl Integrity {
         comparisons.retain(|id, _| members.contains(id) && notices.iter().all(|it| it.id != *id));
         for report in &survey.peers {
             let peer = report.id;
-            if report.has_diverged() || report.fingerprint.is_none() {
+            if report.has_diverged() || report.fingerprints.is_empty() {
                 // A quarantined member reports the fault itself, and etcd could never clear it.
                 comparisons.remove(&peer);
-            } else if let Some(theirs) = report.fingerprint
-                && let Some(own) = self.storage.fingerprints.nearest(theirs.index)
-                && let Some(differs) = have_diverged(own, theirs)
-                    .or_else(|| self.never_appended(theirs).then_some(true))
-            {
-                let difference = differs.then_some(Difference { peer, own, theirs });
+            } else if let Some(comparison) = self.compare_with(report) {
+                let difference = comparison.difference();
                 if let (None, Some(error)) =
                     (comparisons.insert(peer, difference).flatten(), difference)
                 {
@@ -84,6 +118,21 @@ impl Integrity {
                 }
             }
         }
+    }
+
+    /// Compares this member with the newest of a peer's fingerprints that proves anything.
+    pub(crate) fn compare_with(&self, peer: &Report) -> Option<Comparison> {
+        peer.fingerprints.iter().find_map(|&theirs| {
+            let own = self.storage.fingerprints.nearest(theirs.index)?;
+            let differs = have_diverged(own, theirs)
+                .or_else(|| self.never_appended(theirs).then_some(true))?;
+            Some(if differs {
+                let peer = peer.id;
+                Comparison::Different(Difference { peer, own, theirs })
+            } else {
+                Comparison::Equal(own.index)
+            })
+        })
     }
 
     /// Returns whether a peer has applied an entry of this leader's term that this leader never wrote.

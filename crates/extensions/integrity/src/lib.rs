@@ -5,13 +5,14 @@
 //! * `monitor` compares digests with the peers, and decides on quarantine, leadership and shutdown by
 //!   the rules in `survey`.
 //! * `fingerprints` reports divergence in a cluster that writes too little for digests.
+//! * `withdrawal` stops serving data while a majority agrees on other fingerprints.
 //! * `last_resort` decides whether a leader sends corrupt records in a snapshot.
 //! * `notices` notifies the peers of a shutdown.
 //! * `split` reports a second cluster with the same ID.
 //! * `routes` has the peer protocol of all these.
 //!
-//! Architecture invariant: a safeguard may always report. It changes data or stops the member only
-//! on proof, and never at the cost of the quorum.
+//! Architecture invariant: a safeguard may always report. It changes data or shuts the member
+//! down only on proof, and never acts at the cost of the quorum.
 
 mod fingerprints;
 mod last_resort;
@@ -22,6 +23,7 @@ mod routes;
 mod scrubber;
 mod split;
 mod survey;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::time::Duration;

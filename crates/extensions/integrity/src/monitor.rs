@@ -1,5 +1,5 @@
-//! Integrity monitor: surveys the peers and acts on the result with quarantine, leadership transfer
-//! or shutdown. [`super::survey`] has the rules.
+//! Integrity monitor: surveys the peers and acts on the result with withdrawal, quarantine, leadership
+//! transfer or shutdown. [`super::survey`] and [`super::withdrawal`] have the rules.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use member::extension::{Condition, Peer};
 use crate::Integrity;
 use crate::routes::IntegrityReport;
 use crate::survey::{Exit, Mismatch, Report, Survey};
+use crate::withdrawal::Effects;
 
 /// The pause between leadership transfers doubles from one recovery interval up to 2 to the power of
 /// this.
@@ -68,6 +69,7 @@ pub(super) async fn run(integrity: Arc<Integrity>) {
     let backoff =
         || TransferBackoff::new(member.limits.election_timeout, member.intervals.recovery);
     let mut transfers = backoff();
+    let mut effects = Effects::new(&integrity);
     while !member.is_stopping() {
         member.runtime.sleep(member.intervals.recovery).await;
         let condition = member.condition();
@@ -80,10 +82,15 @@ pub(super) async fn run(integrity: Arc<Integrity>) {
         if member.runtime.now() < next_survey && !must_act {
             continue;
         }
-        next_survey = member.runtime.now() + integrity.digest_interval;
+        // Damage from before the start should be found as soon as the member has caught up.
+        if member.is_published() {
+            next_survey = member.runtime.now() + integrity.digest_interval;
+        }
         let generation = integrity.powers.quarantine.findings().generation();
         let survey = integrity.survey().await;
+        integrity.evaluate_withdrawal(&survey, generation);
         integrity.compare_fingerprints(&survey);
+        effects.update(&integrity).await;
         integrity.evaluate_survey(&survey, generation).await;
         if must_act && member.is_leader() {
             transfers.attempt(member.runtime.now(), || integrity.resign(&survey));
@@ -101,6 +108,7 @@ impl Integrity {
             digests: digests.map(|digest| (digest.last, digest.sum)).collect(),
             condition: Some(self.member.condition()),
             fingerprint: self.storage.fingerprints.latest(),
+            earlier: self.storage.fingerprints.earlier(),
         }
     }
 
@@ -200,7 +208,7 @@ impl Integrity {
     }
 
     async fn consider_shutdown(&self, survey: &Survey, generation: u64) {
-        if !survey.own.condition.is_some_and(Condition::is_quarantined) {
+        if !survey.own.condition.is_some_and(Condition::is_fatal) {
             return;
         }
         // A repair is better than a shutdown, so every reachable peer must have been asked for the record.

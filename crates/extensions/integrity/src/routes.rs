@@ -31,6 +31,8 @@ pub(crate) const ALL: [Route; 3] = [DIGESTS, RECORDS, NOTICE];
 const CONDITION_HEADER: HeaderName = HeaderName::from_static("x-stele-integrity");
 /// `[index,term,revision,keys]`. Earlier releases would reject another field in the body.
 const FINGERPRINT_HEADER: HeaderName = HeaderName::from_static("x-stele-fingerprint");
+/// A list of such fingerprints. Releases up to 0.1.2 do not send it.
+const EARLIER_HEADER: HeaderName = HeaderName::from_static("x-stele-earlier-fingerprints");
 /// Length to which a shutdown reason is truncated.
 const MAX_REASON_CHARS: usize = 1024;
 
@@ -43,7 +45,12 @@ pub(crate) struct IntegrityReport {
     pub condition: Option<Condition>,
     /// The state of the keys after the last applied entry; `None` from etcd and earlier releases.
     pub fingerprint: Option<Fingerprint>,
+    /// Some fingerprints before that one, newest first.
+    pub earlier: Vec<Fingerprint>,
 }
+
+/// A fingerprint in a header: index, term, revision and keys.
+type Encoded = (u64, u64, i64, u64);
 
 impl Integrity {
     pub(crate) async fn respond(&self, request: RouteRequest) -> RouteResponse {
@@ -64,15 +71,13 @@ impl Integrity {
             let name = HeaderValue::from_static(condition.name());
             response.headers_mut().insert(CONDITION_HEADER, name);
         }
-        if let Some(Fingerprint {
-            index,
-            term,
-            revision,
-            keys,
-        }) = report.fingerprint
-            && let Ok(value) = format!("[{index},{term},{revision},{keys}]").parse()
-        {
+        let latest = report.fingerprint.as_ref().map(format_fingerprint);
+        if let Some(Ok(value)) = latest.map(|text| text.parse()) {
             response.headers_mut().insert(FINGERPRINT_HEADER, value);
+        }
+        let earlier: Vec<String> = report.earlier.iter().map(format_fingerprint).collect();
+        if let Ok(value) = format!("[{}]", earlier.join(",")).parse() {
+            response.headers_mut().insert(EARLIER_HEADER, value);
         }
         response
     }
@@ -93,10 +98,12 @@ impl Integrity {
             let condition = response.headers().get(CONDITION_HEADER);
             let condition = condition.map(|name| Condition::parse(name.as_bytes()));
             let fingerprint = response.headers().get(FINGERPRINT_HEADER);
+            let earlier = response.headers().get(EARLIER_HEADER);
             Ok(IntegrityReport {
                 digests,
                 condition,
                 fingerprint: fingerprint.and_then(parse_fingerprint),
+                earlier: earlier.map(parse_fingerprints).unwrap_or_default(),
             })
         };
         let request = DIGESTS.request("");
@@ -167,14 +174,27 @@ impl Integrity {
     }
 }
 
-fn parse_fingerprint(header: &HeaderValue) -> Option<Fingerprint> {
-    let (index, term, revision, keys) = serde_json::from_slice(header.as_bytes()).ok()?;
-    Some(Fingerprint {
+fn format_fingerprint(it: &Fingerprint) -> String {
+    format!("[{},{},{},{}]", it.index, it.term, it.revision, it.keys)
+}
+
+const fn decode_fingerprint((index, term, revision, keys): Encoded) -> Fingerprint {
+    Fingerprint {
         index,
         term,
         revision,
         keys,
-    })
+    }
+}
+
+fn parse_fingerprint(header: &HeaderValue) -> Option<Fingerprint> {
+    let encoded = serde_json::from_slice(header.as_bytes()).ok()?;
+    Some(decode_fingerprint(encoded))
+}
+
+fn parse_fingerprints(header: &HeaderValue) -> Vec<Fingerprint> {
+    let encoded: Vec<Encoded> = serde_json::from_slice(header.as_bytes()).unwrap_or_default();
+    encoded.into_iter().map(decode_fingerprint).collect()
 }
 
 fn parse_record_path(suffix: &str) -> Option<(Vec<u8>, u32)> {

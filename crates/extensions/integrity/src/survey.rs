@@ -17,7 +17,8 @@ pub(super) struct Report {
     digests: BTreeMap<u64, u32>,
     /// `None` if the member runs etcd.
     pub condition: Option<Condition>,
-    pub fingerprint: Option<Fingerprint>,
+    /// The latest fingerprint, and then some earlier ones. Empty if the member runs etcd.
+    pub fingerprints: Vec<Fingerprint>,
 }
 
 impl Report {
@@ -26,7 +27,11 @@ impl Report {
             id,
             digests: report.digests.into_iter().collect(),
             condition: report.condition,
-            fingerprint: report.fingerprint,
+            fingerprints: report
+                .fingerprint
+                .into_iter()
+                .chain(report.earlier)
+                .collect(),
         }
     }
 
@@ -230,7 +235,7 @@ mod tests {
                 id,
                 digests: (1..).zip(sums.iter().copied()).collect(),
                 condition: *condition,
-                fingerprint: None,
+                fingerprints: Vec::new(),
             });
         Survey {
             own: reports.next().unwrap(),

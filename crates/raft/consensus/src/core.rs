@@ -157,6 +157,8 @@ pub struct Core {
     /// hung. A read outlasts the term that began it.
     read_deadlines: BTreeMap<u64, u64>,
     campaign_wanted: bool,
+    /// See [`crate::Node::avoid_leadership`].
+    avoids_leadership: bool,
     /// The term whose leader counts on entries that this member has lost.
     lost_in_term: Option<u64>,
     responses: Responses,
@@ -239,6 +241,7 @@ impl Core {
             read_back: ReadBack::AllowedFrom(0),
             read_deadlines: BTreeMap::new(),
             campaign_wanted: false,
+            avoids_leadership: false,
             lost_in_term: None,
             responses: Responses::default(),
             catch_up: start
@@ -301,7 +304,12 @@ impl Core {
 
     /// Campaigns as soon as possible, without waiting for the election timeout.
     pub fn campaign(&mut self) {
-        self.campaign_wanted = true;
+        self.campaign_wanted = !self.avoids_leadership;
+    }
+
+    /// See [`crate::Node::avoid_leadership`].
+    pub fn avoid_leadership(&mut self, avoids: bool) {
+        self.avoids_leadership = avoids;
     }
 
     /// Requests a read index that covers everything committed before this call. The outcome is

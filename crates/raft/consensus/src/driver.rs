@@ -304,6 +304,7 @@ impl Driver {
             Control::ResumeVoting => self.core.resume_voting(),
             Control::CompactTo(index) => self.core.compact_to(index),
             Control::RequestLeadership => self.core.request_leadership(),
+            Control::AvoidLeadership(avoids) => self.core.avoid_leadership(avoids),
             Control::Transfer(to) => self.core.transfer_leader(to),
             Control::Campaign => self.core.campaign(),
             Control::AdvanceTicks(ticks) => self.core.advance_election_ticks(ticks),

@@ -33,6 +33,7 @@ pub(crate) enum Control {
     CompactTo(u64),
     Transfer(u64),
     RequestLeadership,
+    AvoidLeadership(bool),
     Campaign,
     AdvanceTicks(u32),
     SnapshotSent {

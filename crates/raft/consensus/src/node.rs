@@ -438,6 +438,12 @@ impl Node {
         self.control(Control::ResumeVoting)
     }
 
+    /// Sets whether this member lets the other voters campaign first. It then wins an election only if
+    /// none of them can, and its votes are unaffected.
+    pub fn avoid_leadership(&self, avoids: bool) -> Result<(), Stopped> {
+        self.control(Control::AvoidLeadership(avoids))
+    }
+
     /// Writes a local snapshot: the `.snap` file, then the WAL record. The state machine must
     /// already be durable at its index. Older WAL segments can be purged afterwards.
     pub fn save_snapshot(&self, snapshot: Snapshot) -> Result<Ticket, Stopped> {

@@ -30,6 +30,8 @@ pub struct LocalState {
     pub diverged: Option<String>,
     /// Why the majority contradicts the member.
     pub quarantined: Option<String>,
+    /// Why the member has withdrawn.
+    pub withdrawn: Option<String>,
     /// Whether the database has corrupt records that are not repaired.
     pub has_corrupt_records: bool,
     /// The applied indexes of the received databases that have corrupt records.
@@ -88,6 +90,7 @@ impl DataDir {
         LocalState {
             diverged: text(Marker::Diverged),
             quarantined: text(Marker::Quarantined),
+            withdrawn: text(Marker::Withdrawn),
             has_corrupt_records: fs.exists(&self.marker(Marker::CorruptRecords)),
             received_corrupt: markers.into_iter().filter_map(received).collect(),
             failed_entry: index(Marker::FailedEntry),
@@ -109,6 +112,11 @@ impl DataDir {
     /// Records why the majority contradicts the member.
     pub fn mark_quarantined(&self, fs: &dyn Fs, reason: &str) -> Result<(), Error> {
         self.write(fs, Marker::Quarantined, reason.as_bytes())
+    }
+
+    /// Records why the member has withdrawn.
+    pub fn mark_withdrawn(&self, fs: &dyn Fs, reason: &str) -> Result<(), Error> {
+        self.write(fs, Marker::Withdrawn, reason.as_bytes())
     }
 
     /// Records that only this member has failed the entry at `index`.

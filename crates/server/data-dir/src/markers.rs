@@ -26,6 +26,8 @@ pub enum Marker {
     ReceivedRecords(u64),
     /// The majority has contradicted this member, which serves no data. Holds the reason.
     Quarantined,
+    /// The member's keys differ from those of an agreeing majority, so it serves no data. Holds the reason.
+    Withdrawn,
     /// Index of the last entry that a single member failed because of a corrupt record. No other member may apply it.
     FailedEntry,
     /// The log may lack acknowledged entries, so the member does not vote. Holds a [`Gap`](crate::Gap).
@@ -46,13 +48,14 @@ pub enum Marker {
 impl Marker {
     /// The markers that describe the content of the database, and become obsolete when it is
     /// replaced.
-    pub const OF_DATABASE: [Self; 2] = [Self::CorruptRecords, Self::Quarantined];
+    pub const OF_DATABASE: [Self; 3] = [Self::CorruptRecords, Self::Quarantined, Self::Withdrawn];
 
     /// The markers whose names have no index.
-    const NAMES: [(Self, &str); 10] = [
+    const NAMES: [(Self, &str); 11] = [
         (Self::Diverged, "differs"),
         (Self::CorruptRecords, "corrupt-records"),
         (Self::Quarantined, "quarantined"),
+        (Self::Withdrawn, "withdrawn"),
         (Self::FailedEntry, "failed-entry"),
         (Self::IncompleteLog, "incomplete-log"),
         (Self::SnapshotAhead, "snapshot-ahead"),

@@ -12,5 +12,6 @@
 pub mod grpc;
 mod handler;
 pub mod http;
+mod offload;
 
 pub use handler::{ClientHandler, MetricsHandler, connection, is_grpc, is_urgent};

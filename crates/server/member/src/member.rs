@@ -123,7 +123,7 @@ impl Member {
     /// must not restart it, and a quarantined leader still has to expire leases.
     pub(crate) fn check_quarantine(&self, caller: &Caller) -> Result<(), api::Error> {
         if self.serving.is_quarantined() && !matches!(caller, Caller::Root) {
-            return Err(crate::serving::quarantine_error());
+            return Err(self.corruption.quarantine_error());
         }
         Ok(())
     }

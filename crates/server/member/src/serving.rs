@@ -88,14 +88,6 @@ impl Serving {
     }
 }
 
-/// Returns the error of a quarantined member. Its code makes clients retry on another endpoint.
-pub(crate) fn quarantine_error() -> api::Error {
-    api::Error::other(
-        api::Code::Unavailable,
-        "etcdserver: member is quarantined because its data is corrupt",
-    )
-}
-
 /// Logs that the gRPC health service reports `SERVING`.
 pub fn log_serving_status() {
     tracing::info!(

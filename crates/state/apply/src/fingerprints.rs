@@ -34,6 +34,15 @@ impl Fingerprints {
         self.0.lock().back().copied()
     }
 
+    /// Returns fingerprints at doubling distances before the latest one, newest first. A member that
+    /// lags behind this one has one of their entries among its own.
+    pub fn earlier(&self) -> Vec<Fingerprint> {
+        let all = self.0.lock();
+        let distances = (0..MAX_FINGERPRINTS.ilog2()).map(|power| 1_usize << power);
+        let positions = distances.filter_map(|distance| all.len().checked_sub(distance + 1));
+        positions.map(|position| all[position]).collect()
+    }
+
     /// Returns the fingerprint after entry `index`, or else the nearest one.
     pub fn nearest(&self, index: u64) -> Option<Fingerprint> {
         let all = self.0.lock();

@@ -197,7 +197,7 @@ pub trait State {
         None
     }
 
-    /// Returns whether the member votes but serves no data, because its data is corrupt.
+    /// Returns whether the member votes but serves no data, because its data is corrupt or in doubt.
     fn is_quarantined(&self) -> bool {
         false
     }

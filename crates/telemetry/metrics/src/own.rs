@@ -82,7 +82,7 @@ impl OwnMetrics {
             ),
             quarantined: factory.gauge(
                 "stele_member_quarantined",
-                "Whether this member votes but serves no data, because its data is corrupt. 1 is quarantined, 0 is not.",
+                "Whether this member votes but serves no data, because its data is corrupt or differs from the majority's. 1 is quarantined, 0 is not.",
             ),
             log_incomplete: factory.gauge(
                 "stele_log_incomplete",

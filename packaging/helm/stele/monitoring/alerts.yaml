@@ -135,7 +135,7 @@ groups:
         expr: stele_member_quarantined{job=~".+"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is corrupt and serves no data. Replace it."
+          summary: "{{ $labels.instance }} serves no data, because its data is corrupt or differs from its peers."
           runbook_url: docs/recovering/alerts.md#etcdmemberquarantined
       - alert: EtcdMemberStoppedOnCorruption
         expr: max by (namespace, job, member_id) (stele_member_given_up_timestamp_seconds{job=~".+"})

@@ -128,6 +128,8 @@ pub struct Host {
     pub exited_at: u64,
     /// When the running process announced its shutdown.
     pub stopping_since: Option<u64>,
+    /// Whether the member was withdrawn when it last ran.
+    pub is_withdrawn: bool,
     /// The host that replaces this member, once there is one.
     pub successor: Option<usize>,
     /// Whether the replacement is complete.
@@ -223,6 +225,7 @@ impl Host {
             marked_corrupt: false,
             exited_at: 0,
             stopping_since: None,
+            is_withdrawn: false,
             successor: None,
             replaced: false,
             backup_store: None,

@@ -249,3 +249,22 @@ fn others_serve_beside_a_mute_follower_without_an_entry_of_the_new_term() {
         0 try-failover 1 1 2",
     );
 }
+
+/// The diverged member leads when it finds out, and later restarts while a peer is cut off.
+#[test]
+fn diverged_member_withdraws_in_a_quiet_cluster() {
+    for seed in 1..=3 {
+        let report = assert_passes(&format!(
+            "seed {seed} founders 3 broken nothing
+            700 put 0 1 0
+            1000 diverge 2 0 0
+            2000 transfer 0 2 0
+            2000 transfer 1 2 0
+            4000 isolate 1 2000 0
+            4100 stop 2 100 0
+            5500 peek 2 1 0"
+        ));
+        let is_withdrawal = |message: &String| message.contains("member has withdrawn");
+        assert!(report.messages.iter().any(is_withdrawal), "seed {seed}");
+    }
+}

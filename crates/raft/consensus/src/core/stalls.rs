@@ -68,7 +68,7 @@ impl Core {
 
     /// Returns whether another voter would probably be a better leader.
     pub(super) fn is_unfit_to_lead(&self) -> bool {
-        self.monitor.is_unfit_to_lead(&self.view())
+        self.avoids_leadership || self.monitor.is_unfit_to_lead(&self.view())
     }
 
     /// Returns whether the other voters can form a quorum.

@@ -130,7 +130,7 @@ flags![
         "integrity-report-only",
         Kind::Bool,
         "false",
-        "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, quarantine or stop this member.",
+        "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, withdraw, quarantine or stop this member.",
     ),
     MAINTENANCE_MODE = extension(
         "maintenance-mode",

@@ -15,7 +15,9 @@ use net::{Incoming, Secured};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
-use super::frame::{Encoding, Messages};
+use super::cost;
+use super::frame::{self, Encoding, Messages};
+use crate::offload::Detour;
 
 /// The parsed headers of a call, except its timeout. Calls on one connection that have identical
 /// headers share one instance.
@@ -91,6 +93,8 @@ pub struct Call {
     pub remote: Option<SocketAddr>,
     /// The turn of a large write; see [`super::admission`].
     pub turn: Option<OwnedSemaphorePermit>,
+    /// Moves the call to the `offload` threads. Only a call that may be costly has it.
+    pub(super) detour: Option<Detour>,
     head: Arc<CallHead>,
 }
 
@@ -134,6 +138,7 @@ impl Call {
             request: Bytes::new(),
             remote: None,
             turn: None,
+            detour: None,
             head,
         }
     }
@@ -142,6 +147,15 @@ impl Call {
     pub const fn set_remote(&mut self, remote: Option<SocketAddr>) {
         self.remote = remote;
         self.messages.upload.set_client(remote);
+    }
+
+    /// Returns whether this is a unary call whose request is costly, or has not arrived yet. A read of
+    /// the request must follow.
+    pub(super) fn may_be_costly(&mut self) -> bool {
+        let method = self.method;
+        method.info().kind == Kind::Unary
+            && frame::first_complete_message(self.messages.peek())
+                .is_none_or(|message| cost::is_high(method, message))
     }
 
     /// Returns the call's headers and request messages.

@@ -18,12 +18,17 @@ use prost::{DecodeError, Message};
 use tonic::{Code, Status};
 
 use super::upload::{SMALL_BYTES, Upload};
+use crate::offload::{self, Job};
 
 /// Size of the prefix of each message: compression flag and length.
 pub const HEADER_BYTES: usize = 5;
 
 /// Number of copies of a request that exist while it runs: the message and the log entry.
 const COPIES: usize = 2;
+
+/// Longer compressed messages are offloaded even if their content is small, because they can consist
+/// of thousands of empty gzip members.
+const MAX_INLINE_GZIP_BYTES: usize = 2048;
 
 /// The compression of a request's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +101,17 @@ impl BoundaryFlag {
     }
 }
 
+/// The progress of decompressing a message, whose size is unknown beforehand.
+#[derive(Debug, Default)]
+struct Decompression {
+    /// Whether the content has turned out not to be small.
+    is_large: bool,
+    job: Option<Box<Job<Result<Option<Bytes>, Status>>>>,
+}
+
+/// The offloaded decoding of a message, whose type only the caller knows.
+type Decoding = Job<Result<(Box<dyn Any + Send>, usize), Status>>;
+
 /// An incremental reader of a request's messages.
 ///
 /// It buffers at most one message beyond what the transport has delivered. Declared lengths are
@@ -114,6 +130,8 @@ pub struct Messages {
     /// Whether the call may hold its message indefinitely.
     pub(super) is_long_lived: bool,
     boundary: Option<BoundaryFlag>,
+    decompression: Decompression,
+    decoding: Option<Box<Decoding>>,
 }
 
 impl Messages {
@@ -137,6 +155,8 @@ impl Messages {
             is_taken: false,
             is_long_lived: false,
             boundary: None,
+            decompression: Decompression::default(),
+            decoding: None,
         }
     }
 
@@ -179,14 +199,28 @@ impl Messages {
     pub async fn next<M: Message + Default + 'static>(
         &mut self,
     ) -> Result<Option<(M, usize)>, Status> {
-        let Some((bytes, length)) = self.next_encoded().await? else {
-            return Ok(None);
-        };
-        // Requests on streams are short, so copying their fields is cheaper than sharing the
-        // buffer.
-        match M::decode(&bytes[..]) {
-            Ok(message) => Ok(Some((message, length))),
-            Err(error) => Ok(Some((decode_deep_txn(bytes, &error)?, length))),
+        loop {
+            if let Some(job) = &mut self.decoding {
+                let decoded = job.await;
+                self.decoding = None;
+                let (message, length) = decoded??;
+                let message = message
+                    .downcast()
+                    .expect("a stream has one type of request");
+                return Ok(Some((*message, length)));
+            }
+            let Some((bytes, length)) = self.next_encoded().await? else {
+                return Ok(None);
+            };
+            let size = bytes.len();
+            if size <= SMALL_BYTES {
+                return Ok(Some((decode_copying(bytes)?, length)));
+            }
+            let decode = move || {
+                let message: Box<dyn Any + Send> = Box::new(decode_copying::<M>(bytes)?);
+                Ok((message, length))
+            };
+            self.decoding = Some(Box::new(offload::run(self.upload.client(), size, decode)));
         }
     }
 
@@ -328,23 +362,55 @@ impl Messages {
 
     /// Decompresses the buffered message of `length` bytes. Its size is unknown beforehand, so one
     /// that turns out not to be small waits for room for the maximum.
-    fn poll_decompress(&mut self, cx: &Context<'_>, length: usize) -> Poll<Result<Bytes, Status>> {
+    fn poll_decompress(
+        &mut self,
+        cx: &mut Context<'_>,
+        length: usize,
+    ) -> Poll<Result<Bytes, Status>> {
         if self.encoding == Encoding::Identity {
             let text = "grpc: compressed flag set with identity or empty encoding";
             return Poll::Ready(Err(Status::new(Code::Internal, text)));
         }
-        let wire = self.buffer.slice(HEADER_BYTES..HEADER_BYTES + length);
-        if let Some(plain) = decompress(&wire, SMALL_BYTES)? {
-            return Poll::Ready(Ok(plain));
+        // A long message has its room already.
+        if length <= SMALL_BYTES && !self.decompression.is_large {
+            if let Some(plain) = ready!(self.poll_decompress_within(cx, length, SMALL_BYTES))? {
+                return Poll::Ready(Ok(plain));
+            }
+            self.decompression.is_large = true;
         }
         ready!(self.poll_room(cx, self.max))?;
-        Poll::Ready(decompress(&wire, self.max)?.ok_or_else(|| {
+        let plain = ready!(self.poll_decompress_within(cx, length, self.max))?;
+        self.decompression.is_large = false;
+        Poll::Ready(plain.ok_or_else(|| {
             let text = format!(
                 "grpc: received message after decompression larger than max {}",
                 self.max
             );
             Status::new(Code::ResourceExhausted, text)
         }))
+    }
+
+    /// Runs [`decompress`] on the buffered message, and offloads that unless both sizes are small.
+    fn poll_decompress_within(
+        &mut self,
+        cx: &mut Context<'_>,
+        length: usize,
+        limit: usize,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
+        let wire = self.buffer.slice(HEADER_BYTES..HEADER_BYTES + length);
+        if length <= MAX_INLINE_GZIP_BYTES && limit <= SMALL_BYTES {
+            return Poll::Ready(decompress(&wire, limit));
+        }
+        let client = self.upload.client();
+        let start = || {
+            Box::new(offload::run(client, length, move || {
+                decompress(&wire, limit)
+            }))
+        };
+        let job = self.decompression.job.get_or_insert_with(start);
+        let result = ready!(Pin::new(job).poll(cx));
+        self.decompression.job = None;
+        Poll::Ready(result?)
     }
 }
 
@@ -362,6 +428,12 @@ fn decompress(wire: &[u8], limit: usize) -> Result<Option<Bytes>, Status> {
 /// Decodes a message that shares its large fields with `bytes`.
 pub fn decode<M: Message + Default + 'static>(bytes: &Bytes) -> Result<M, Status> {
     M::decode(bytes.clone()).or_else(|error| decode_deep_txn(bytes.clone(), &error))
+}
+
+/// Decodes a request on a stream. Those are short, so copying their fields is cheaper than sharing the
+/// buffer.
+fn decode_copying<M: Message + Default + 'static>(bytes: Bytes) -> Result<M, Status> {
+    M::decode(&bytes[..]).or_else(|error| decode_deep_txn(bytes, &error))
 }
 
 /// Retries a failed decode with a higher nesting limit if the message is a transaction. Otherwise

@@ -31,8 +31,9 @@ use super::frame::{self, Encoding, LocalMessages, Messages};
 use super::outbox::Outbox;
 use super::stream::OpenStream;
 use super::tally::Tally;
-use super::upload::Upload;
-use super::{decoded_size, status, trace};
+use super::upload::{SMALL_BYTES, Upload};
+use super::{cost, decoded_size, status, trace};
+use crate::offload::{self, Detour};
 
 /// Configuration of the gRPC services.
 #[derive(Clone, Debug)]
@@ -164,6 +165,9 @@ impl<F: Frontend> Services<F> {
     }
 
     async fn dispatch(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+        if call.may_be_costly() {
+            return erase(self.dispatch_movable(call)).await;
+        }
         // Only the hot methods are inlined into this future. The others are boxed to keep it small.
         match call.method {
             Method::Range => self.range(call).await,
@@ -176,6 +180,15 @@ impl<F: Frontend> Services<F> {
             Method::LeaseKeepAlive => self.keep_alive_stream(call),
             _ => Box::pin(self.dispatch_cold(call)).await,
         }
+    }
+
+    /// Runs a unary call that moves to the `offload` threads if its request turns out to be costly.
+    async fn dispatch_movable(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
+        let detour = Detour::default();
+        call.detour = Some(detour.clone());
+        let client = call.remote;
+        let response = offload::movable(client, detour, erase(self.dispatch_cold(call))).await;
+        response.unwrap_or_else(|status| *status_response(&status, StatusCode::OK))
     }
 
     async fn dispatch_cold(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
@@ -381,6 +394,11 @@ impl<F: Frontend> Services<F> {
         is_local: impl FnOnce(&M) -> bool,
     ) -> Result<M, Status> {
         read_single(call, tally).await?;
+        if let Some(detour) = call.detour.take()
+            && cost::is_high(call.method, &call.request)
+        {
+            detour.take(call.request.len()).await;
+        }
         // Taken, so that the slow-request log does not decode what is too expensive to decode twice.
         let bytes = std::mem::take(&mut call.request);
         let length = bytes.len();
@@ -406,7 +424,10 @@ impl<F: Frontend> Services<F> {
                 _ => error.into(),
             })?;
         }
-        if matches!(call.method, Method::Put | Method::Txn) {
+        self.check_quarantine(call)?;
+        // A request above the limit never reaches the log, so it must not hold up those that do.
+        let may_be_logged = length <= self.settings.max_request_bytes;
+        if matches!(call.method, Method::Put | Method::Txn) && may_be_logged {
             call.turn = self.admission.wait_for_turn(length + overhead).await;
         }
         Ok(request)
@@ -526,7 +547,12 @@ pub(super) async fn single_message<M: Message + Default + 'static>(
     tally: &Tally,
 ) -> Result<M, Status> {
     read_single(call, tally).await?;
-    let request: M = frame::decode(&call.request)?;
+    let request: M = if call.request.len() <= SMALL_BYTES {
+        frame::decode(&call.request)?
+    } else {
+        let bytes = call.request.clone();
+        offload::run(call.remote, bytes.len(), move || frame::decode(&bytes)).await??
+    };
     tally.audit(|entry| entry.request(&request));
     Ok(request)
 }

@@ -39,6 +39,11 @@ impl Upload {
         self.client = client;
     }
 
+    /// Returns the client on whose behalf the call waits.
+    pub const fn client(&self) -> Option<SocketAddr> {
+        self.client
+    }
+
     fn held(&mut self) -> &mut Held {
         self.held.get_or_insert_with(|| {
             Box::new(Held {

@@ -11,6 +11,9 @@ pub enum Condition {
     Degraded,
     /// The member's log is incomplete, so it does not vote.
     CatchingUp,
+    /// The member is quarantined because its keys differ from those of an agreeing majority. That
+    /// does not prove it wrong, so it never shuts down for this reason.
+    Withdrawn,
     /// The member is quarantined because a committed entry needs a record that no peer has
     /// supplied.
     Blocked,
@@ -21,10 +24,11 @@ pub enum Condition {
 }
 
 /// The values of header `X-Stele-Integrity`.
-const NAMES: [(Condition, &str); 6] = [
+const NAMES: [(Condition, &str); 7] = [
     (Condition::Healthy, "healthy"),
     (Condition::Degraded, "degraded"),
     (Condition::CatchingUp, "catching-up"),
+    (Condition::Withdrawn, "withdrawn"),
     (Condition::Blocked, "blocked"),
     (Condition::Diverged, "diverged"),
     (Condition::Stopping, "stopping"),
@@ -46,6 +50,12 @@ impl Condition {
 
     /// Returns whether the member has stopped serving data.
     pub fn is_quarantined(self) -> bool {
+        self == Self::Withdrawn || self.is_fatal()
+    }
+
+    /// Returns whether the member has proof of a fault, for which it shuts down once the quorum can
+    /// spare it.
+    pub fn is_fatal(self) -> bool {
         matches!(self, Self::Blocked | Self::Diverged | Self::Stopping)
     }
 }

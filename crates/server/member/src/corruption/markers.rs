@@ -19,6 +19,8 @@ pub(crate) struct Markers {
     pub corrupt: Option<CorruptList>,
     /// Why the majority contradicts this member.
     pub diverged: Option<String>,
+    /// Why the member has withdrawn.
+    pub withdrawn: Option<String>,
 }
 
 impl Markers {
@@ -29,6 +31,7 @@ impl Markers {
         Ok(Self {
             corrupt,
             diverged: state.quarantined,
+            withdrawn: state.withdrawn,
         })
     }
 }
@@ -79,6 +82,21 @@ pub(crate) fn save_divergence(member: &Member) {
     if markers.diverged != diverged && member.files.update(save) {
         markers.diverged = diverged;
     }
+}
+
+/// Updates `member/withdrawn` to match the findings, and returns whether it does. Blocks.
+pub(crate) fn save_withdrawal(member: &Member) -> bool {
+    let mut markers = member.corruption.markers.lock();
+    let withdrawn = member.corruption.findings().withdrawn.map(|it| it.reason);
+    let save = |dirs: &DataDir, fs: &dyn Fs| match &withdrawn {
+        Some(reason) => dirs.mark_withdrawn(fs, reason),
+        None => dirs.remove_marker(fs, Marker::Withdrawn),
+    };
+    let is_saved = markers.withdrawn == withdrawn || member.files.update(save);
+    if is_saved {
+        markers.withdrawn = withdrawn;
+    }
+    is_saved
 }
 
 /// Runs `replace`, which installs the leader's `database` with the corrupt records that the leader has listed. Forgets

@@ -49,12 +49,23 @@ pub(crate) struct Corruption {
 pub struct Findings {
     /// Why the majority contradicts this member.
     pub diverged: Option<String>,
+    /// The member's keys differ from those of an agreeing majority.
+    pub withdrawn: Option<Withdrawal>,
     /// The member has announced that it intends to shut down.
     pub stopping: bool,
     generation: u64,
     /// The committed entry that needs a record which no peer has supplied.
     blocked_at: Option<u64>,
     pub(crate) catching_up: bool,
+}
+
+/// A difference between a member's keys and those of an agreeing majority of the voters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Withdrawal {
+    /// Describes the difference.
+    pub reason: String,
+    /// An entry at which the difference existed. Equal keys at an earlier entry do not refute it.
+    pub index: u64,
 }
 
 impl Findings {
@@ -70,7 +81,9 @@ impl Findings {
 
     /// Returns the reason for the quarantine.
     pub fn reason(&self) -> &str {
-        self.diverged.as_deref().unwrap_or(CORRUPT_RECORD)
+        let withdrawal = self.withdrawn.as_ref().filter(|_| !self.is_fatal());
+        let withdrawal = withdrawal.map(|it| it.reason.as_str());
+        (self.diverged.as_deref().or(withdrawal)).unwrap_or(CORRUPT_RECORD)
     }
 
     fn is_fatal(&self) -> bool {
@@ -93,8 +106,13 @@ impl Corruption {
         if markers.corrupt.is_some() {
             review_requested.notify_one();
         }
+        let withdrawal = |reason| Withdrawal {
+            reason,
+            index: log.last_index(),
+        };
         let findings = Findings {
             diverged: markers.diverged.clone(),
+            withdrawn: markers.withdrawn.clone().map(withdrawal),
             catching_up: log.incomplete_log,
             ..Findings::default()
         };
@@ -120,17 +138,30 @@ impl Corruption {
         !self.report_only && (self.serving.is_quarantined() || self.store.corruption().exists())
     }
 
-    /// Returns whether the majority has contradicted this member. Its data must never be sent.
+    /// Returns whether this member's digests or keys differ from the majority's. Its data must never be
+    /// sent, because the receiver could then make a majority of the minority.
     pub fn has_diverged(&self) -> bool {
-        !self.report_only && self.findings.lock().diverged.is_some()
+        let findings = self.findings.lock();
+        !self.report_only && (findings.diverged.is_some() || findings.withdrawn.is_some())
+    }
+
+    /// Returns the error of a quarantined member. Its code makes clients retry on another endpoint.
+    pub fn quarantine_error(&self) -> api::Error {
+        let text = if self.findings.lock().is_fatal() {
+            "etcdserver: member is quarantined because its data is corrupt"
+        } else {
+            "etcdserver: member has withdrawn because its data differs from the majority's"
+        };
+        api::Error::other(api::Code::Unavailable, text)
     }
 
     /// Changes the findings, and starts or ends the quarantine accordingly.
     pub fn update_findings(&self, change: impl FnOnce(&mut Findings)) {
         let mut findings = self.findings.lock();
         change(&mut findings);
-        let quarantined = findings.is_fatal() && !self.report_only;
-        if !quarantined {
+        let quarantined =
+            (findings.is_fatal() || findings.withdrawn.is_some()) && !self.report_only;
+        if !quarantined || !findings.is_fatal() {
             findings.stopping = false;
         }
         let own = &self.metrics.own;
@@ -164,6 +195,8 @@ impl Corruption {
             Condition::Blocked
         } else if findings.catching_up {
             Condition::CatchingUp
+        } else if findings.withdrawn.is_some() && !self.report_only {
+            Condition::Withdrawn
         } else if self.store.corruption().unrepaired().is_empty() {
             Condition::Healthy
         } else {
@@ -181,6 +214,9 @@ impl Corruption {
                 .diverged
                 .map(|reason| format!("data has diverged: {reason}")),
         );
+        if let Some(withdrawal) = findings.withdrawn.filter(|_| !self.report_only) {
+            errors.push(format!("member has withdrawn: {}", withdrawal.reason));
+        }
         if let Some(first) = records.first() {
             let count = records.len();
             let revision = first.revision().unwrap_or_default().main;

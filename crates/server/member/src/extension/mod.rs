@@ -25,7 +25,7 @@ pub use self::powers::{
     Reconfigure, Repair, Shutdown,
 };
 pub use self::view::{DatabaseFile, Inspector, MemberView, Storage};
-pub use crate::corruption::{Condition, Findings};
+pub use crate::corruption::{Condition, Findings, Withdrawal};
 pub use crate::peers::Peer;
 pub use crate::rpc::inspect::Readable;
 pub use apply::Fingerprint;

@@ -114,6 +114,12 @@ impl LeaderTransfer {
     pub fn request(&self) {
         let _ = self.0.request_leadership();
     }
+
+    /// Sets whether this member lets the other voters campaign first.
+    pub fn avoid_leadership(&self, avoids: bool) {
+        // A stopped node does not campaign.
+        let _ = self.0.avoid_leadership(avoids);
+    }
 }
 
 /// Changes the membership, with the checks of the cluster API. It cannot add a voter.
@@ -226,6 +232,15 @@ impl Quarantine {
         let member = Arc::clone(&self.0);
         let save = move || markers::save_divergence(&member);
         let _ = self.0.runtime.blocking("marker", save).await;
+    }
+
+    /// Makes the start or the end of [`Findings::withdrawn`] last across restarts. Returns whether
+    /// that has succeeded.
+    pub async fn save_withdrawal(&self) -> bool {
+        let member = Arc::clone(&self.0);
+        let save = move || markers::save_withdrawal(&member);
+        let saved = self.0.runtime.blocking("marker", save).await;
+        saved.unwrap_or(false)
     }
 }
 

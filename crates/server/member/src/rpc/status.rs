@@ -171,7 +171,7 @@ impl State for Member {
 
     async fn quarantined(&self) -> Error {
         self.serving.quarantined().await;
-        crate::serving::quarantine_error()
+        self.corruption.quarantine_error()
     }
 
     fn serving(&self) -> tokio::sync::watch::Receiver<bool> {

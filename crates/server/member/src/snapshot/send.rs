@@ -16,7 +16,7 @@ use crate::Member;
 use crate::corruption::records::image_with_corrupt_records;
 
 /// Takes an image and sends it to the recipient of `message`. Corrupt records are sent only as
-/// the last resort, and data that is quarantined for divergence never.
+/// the last resort, and data that differs from the majority's never.
 pub(crate) fn start(member: &Arc<Member>, message: Message) {
     member.spawn(|member| async move {
         let sender = Arc::clone(&member);

@@ -284,7 +284,7 @@ fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
 }
 
 #[test]
-fn a_member_that_differs_from_the_majority_writes_only_until_another_can() {
+fn a_member_that_differs_from_the_majority_writes_only_if_chosen_and_until_another_can() {
     let healthy = "healthy-value";
     let damaged = "damaged-value";
     let backup = Backup::directory();
@@ -310,7 +310,16 @@ fn a_member_that_differs_from_the_majority_writes_only_until_another_can() {
         let file = std::fs::read(backup.path("out.db")).unwrap();
         String::from_utf8_lossy(&file).contains(value)
     };
+    // A marker from an earlier start keeps it from writing before its first comparison.
+    minority.restart().unwrap();
+    let marker = minority.data_dir().join("member/withdrawn");
+    wait::until(wait::TIMEOUT, || marker.exists().then_some(())).unwrap();
     enable_backups(minority);
+    assert_ne!(ctl(minority).run(["backup", "now"]).code, 0);
+    assert_ne!(backup.run("restore", &["--output=out.db"]).code, 0);
+
+    minority.add_arg("--integrity-report-only");
+    minority.restart().unwrap();
     let warns = || status(minority)?["error"].as_str()?.find("have diverged");
     wait::until(wait::TIMEOUT, warns).unwrap();
     back_up(minority, &[]);

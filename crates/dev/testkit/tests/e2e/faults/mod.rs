@@ -5,6 +5,7 @@ mod broken_disks;
 mod checked_load;
 mod cleanups;
 pub(crate) mod corruption;
+mod costly_requests;
 mod disruptions;
 mod failpoints;
 mod hostile_clients;

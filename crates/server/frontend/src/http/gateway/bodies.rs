@@ -1,11 +1,12 @@
 //! Transcoding of JSON request bodies to framed gRPC messages.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use ::json_gateway::{MessageId, Schema, SplitError, Splitter};
+use ::json_gateway::{DecodeError, MessageId, Schema, SplitError, Splitter};
 use bytes::{Bytes, BytesMut};
 use futures_channel::mpsc;
 use futures_util::{Stream, StreamExt as _};
@@ -15,10 +16,15 @@ use tonic::{Code, Status};
 
 use super::super::drain::drain;
 use crate::grpc::{FRAME_HEADER, SMALL_BYTES, Upload, put_header};
+use crate::offload::{self, Job};
 
 /// Maximum size of a JSON value, as a multiple of the maximum message size. Base64 adds a third,
 /// and whitespace and escapes add more.
 const MAX_JSON_EXPANSION: usize = 4;
+/// Longer values are transcoded on the `offload` threads.
+const MAX_INLINE_BYTES: usize = 32 * 1024;
+/// Bytes of input that are scanned before the thread's other clients run.
+const YIELD_BYTES: usize = 64 * 1024;
 
 /// The source of a request's JSON.
 #[derive(Debug)]
@@ -62,6 +68,13 @@ impl RequestBody {
     }
 }
 
+/// A complete value that is too long to be transcoded on a frontend thread.
+#[derive(Debug)]
+enum LongValue {
+    AwaitsMemory(Vec<u8>),
+    Offloaded(Job<Result<Bytes, DecodeError>>),
+}
+
 /// Converts JSON values into framed messages as they arrive.
 ///
 /// At most one incomplete value is buffered. As in etcd, invalid input closes the stream as if the
@@ -75,6 +88,8 @@ pub(super) struct JsonFrames {
     /// The memory of the current value. All JSON requests count as one client, because each has a
     /// connection of its own, and together they must leave room for gRPC.
     upload: Upload,
+    client: Option<SocketAddr>,
+    long_value: Option<Box<LongValue>>,
     /// Bytes received but not yet scanned.
     rest: Bytes,
     /// Whether a message has been produced.
@@ -85,13 +100,21 @@ pub(super) struct JsonFrames {
 
 impl JsonFrames {
     /// Creates a stream of messages of at most `max` bytes.
-    pub fn new(body: RequestBody, schema: Arc<Schema>, message: MessageId, max: usize) -> Self {
+    pub fn new(
+        body: RequestBody,
+        schema: Arc<Schema>,
+        message: MessageId,
+        max: usize,
+        client: Option<SocketAddr>,
+    ) -> Self {
         Self {
             body,
             schema,
             message,
             splitter: Splitter::new(max * MAX_JSON_EXPANSION),
             upload: Upload::default(),
+            client,
+            long_value: None,
             rest: Bytes::new(),
             started: false,
             finished: false,
@@ -113,9 +136,18 @@ impl JsonFrames {
 
     /// Polls for the next message.
     fn poll_value(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        if let Some(value) = self.long_value.take() {
+            return self.poll_long_value(cx, *value);
+        }
+        let mut scanned = 0;
         while !self.finished {
+            if scanned >= YIELD_BYTES {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            scanned += self.rest.len();
             match self.take() {
-                Ok(Some(value)) => return Poll::Ready(self.encode(&value)),
+                Ok(Some(value)) => return self.poll_encode(cx, value),
                 Ok(None) => {}
                 Err(error) => return Poll::Ready(self.reject(&error)),
             }
@@ -126,7 +158,7 @@ impl JsonFrames {
                 Some(Err(status)) => return Poll::Ready(Some(Err(status))),
                 None => match self.splitter.end() {
                     Ok(None) => {}
-                    Ok(Some(value)) => return Poll::Ready(self.encode(&value)),
+                    Ok(Some(value)) => return self.poll_encode(cx, value),
                     Err(error) => return Poll::Ready(self.reject(&error)),
                 },
             }
@@ -171,11 +203,55 @@ impl JsonFrames {
         value
     }
 
-    fn encode(&mut self, value: &[u8]) -> Option<Result<Bytes, Status>> {
-        match self.schema.decode(self.message, value) {
+    /// Begins to transcode a complete value. [`Self::poll_value`] continues with a long one.
+    fn poll_encode(
+        &mut self,
+        cx: &mut Context<'_>,
+        value: Vec<u8>,
+    ) -> Poll<Option<Result<Bytes, Status>>> {
+        if value.len() > MAX_INLINE_BYTES {
+            return self.poll_long_value(cx, LongValue::AwaitsMemory(value));
+        }
+        let message = transcode(&self.schema, self.message, &value);
+        Poll::Ready(self.emit(message))
+    }
+
+    /// Polls for the message of a long value, and keeps the value while it is pending.
+    fn poll_long_value(
+        &mut self,
+        cx: &mut Context<'_>,
+        value: LongValue,
+    ) -> Poll<Option<Result<Bytes, Status>>> {
+        let mut job = match value {
+            LongValue::Offloaded(job) => job,
+            LongValue::AwaitsMemory(json) => {
+                // A value that has arrived in one piece has no reservation yet.
+                let length = json.len();
+                if self.upload.poll_room(cx, length, length)?.is_pending() {
+                    self.long_value = Some(Box::new(LongValue::AwaitsMemory(json)));
+                    return Poll::Pending;
+                }
+                // The message is shorter than its JSON.
+                self.upload.complete(2 * length);
+                let schema = Arc::clone(&self.schema);
+                let message = self.message;
+                offload::run(self.client, length, move || {
+                    transcode(&schema, message, &json)
+                })
+            }
+        };
+        let Poll::Ready(message) = Pin::new(&mut job).poll(cx)? else {
+            self.long_value = Some(Box::new(LongValue::Offloaded(job)));
+            return Poll::Pending;
+        };
+        Poll::Ready(self.emit(message))
+    }
+
+    fn emit(&mut self, message: Result<Bytes, DecodeError>) -> Option<Result<Bytes, Status>> {
+        match message {
             Ok(message) => {
                 self.started = true;
-                Some(Ok(framed(&message)))
+                Some(Ok(message))
             }
             Err(error) => self.fail(Code::InvalidArgument, error.to_string()),
         }
@@ -217,6 +293,11 @@ impl Stream for JsonFrames {
         this.upload.release();
         Poll::Ready(next)
     }
+}
+
+/// Returns the framed message that a JSON value describes.
+fn transcode(schema: &Schema, message: MessageId, json: &[u8]) -> Result<Bytes, DecodeError> {
+    Ok(framed(&schema.decode(message, json)?))
 }
 
 /// Prefixes a message with its gRPC frame header.

@@ -187,7 +187,7 @@ impl<F: Frontend> Gateway<F> {
         let response = message(route.response)?;
         let max = self.services.max_receive_bytes();
         let is_socket = matches!(body, RequestBody::Socket(_));
-        let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max);
+        let frames = JsonFrames::new(body, Arc::clone(&self.schema), request, max, remote.address);
         let (requests, mut upload): (crate::grpc::LocalMessages, _) = if method.info().kind
             == Kind::BidiStream
         {

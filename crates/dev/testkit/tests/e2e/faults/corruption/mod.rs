@@ -9,6 +9,7 @@ mod lost_volume;
 mod old_copy;
 mod records;
 mod split;
+mod withdrawal;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
