@@ -68,7 +68,7 @@ fn removed_flags() -> String {
             Fate::Sets(name, value) => format!("sets `--{name}={value}`"),
             Fate::Ignored(_) => "ignored".to_owned(),
             Fate::Unsupported(_) if value.is_some() => "unsupported".to_owned(),
-            Fate::Unsupported(_) => "unsupported; ignored if off".to_owned(),
+            Fate::Unsupported(_) | Fate::V2Proxy => "unsupported; ignored if off".to_owned(),
             Fate::V2Discovery => "unsupported; ignored once the member has data".to_owned(),
         };
         let flag = format!("`--{}{}`", option.name, value.unwrap_or_default());

@@ -164,15 +164,11 @@ impl World {
 
     /// Returns whether the seeding has ended on all running members.
     pub(crate) fn is_seeded(&self) -> bool {
-        let Some(access) = &self.access else {
-            return true;
-        };
-        self.running().all(|(_, process)| {
+        let is_seeded = |process: &Process| {
             let users = process.member.auth_view().permissions();
-            // A write through a member without the flag can end the seeding before its last step.
-            let may_remain = access.without_flag != 0;
-            users.enabled() && (may_remain || !users.has_user(auth_file::SEEDING_USER))
-        })
+            users.enabled() && !users.has_user(auth_file::SEEDING_USER)
+        };
+        self.access.is_none() || self.running().all(|(_, process)| is_seeded(process))
     }
 
     /// Takes the role from a guest for good.

@@ -21,7 +21,7 @@ pub use plan::Change;
 
 /// The name of the superuser, and of its built-in role.
 pub const ROOT: &str = "root";
-/// The user, without a password or roles, that exists while a new cluster is being seeded.
+/// The user, without a password or roles, that exists while a cluster is being seeded.
 pub const SEEDING_USER: &str = "stele-initial-auth";
 /// The smallest key, and the range end that means no upper bound.
 const ZERO_KEY: Bytes = Bytes::from_static(b"\0");
@@ -52,9 +52,6 @@ pub enum Login {
     NoPassword,
     /// The user has this password.
     Password(String),
-    /// The password file is damaged. A new user gets a random, unknown password, and an existing
-    /// user keeps its own.
-    Damaged,
     /// The cluster has rejected the password that was tried.
     OtherPassword,
 }

@@ -11,7 +11,7 @@ use auth::MAX_PASSWORD_BYTES;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde::Deserialize;
-use yaml_file::{Field, Spanned, Text};
+use yaml_file::{Field, Spanned, Text, reject_blanks};
 
 use crate::{Accounts, Login, ROOT, SEEDING_USER, User, ZERO_KEY};
 
@@ -19,11 +19,6 @@ use crate::{Accounts, Login, ROOT, SEEDING_USER, User, ZERO_KEY};
 const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Maximum length of a name, as in the auth store, and of a key.
 const MAX_NAME_BYTES: usize = 32768;
-const BYTE_ORDER_MARK: &str = "\u{feff}";
-const ZEROED: &str = "the file begins or ends with zero bytes";
-const ONLY_MARK: &str = "the password is only a byte order mark";
-const DAMAGE_EFFECT: &str = "a new user cannot log in with any password, and an existing user keeps \
-    its password, which is empty if it came from a zeroed file; repair the file and apply it";
 
 /// A problem with an auth file. The message has the path and the line, and never a password.
 #[derive(Debug, thiserror::Error)]
@@ -45,19 +40,20 @@ pub struct AuthFile {
     logins: BTreeMap<PathBuf, Login>,
 }
 
-/// Who reads a file. A member must accept what earlier releases did.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Which files may be read.
+#[derive(Clone, Copy)]
 enum Reader {
-    Tool,
-    StartingMember,
-    RunningMember,
+    Any,
+    OnlyRegular,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    users: Option<Vec<UserEntry>>,
-    roles: Option<Vec<RoleEntry>>,
+    #[serde(default)]
+    users: Field<Vec<UserEntry>>,
+    #[serde(default)]
+    roles: Field<Vec<RoleEntry>>,
 }
 
 #[derive(Deserialize)]
@@ -67,9 +63,9 @@ struct UserEntry {
     #[serde(default)]
     password_file: Field<Spanned<String>>,
     #[serde(default)]
-    no_password: bool,
+    no_password: Field<bool>,
     #[serde(default)]
-    roles: Vec<Spanned<String>>,
+    roles: Field<Vec<Spanned<String>>>,
 }
 
 #[derive(Deserialize)]
@@ -77,20 +73,23 @@ struct UserEntry {
 struct RoleEntry {
     name: Spanned<String>,
     #[serde(default)]
-    permissions: Vec<Spanned<PermissionEntry>>,
+    permissions: Field<Vec<Spanned<PermissionEntry>>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct PermissionEntry {
     access: Access,
-    key: Option<String>,
+    #[serde(default)]
+    key: Field<String>,
     #[serde(default)]
     range_end: Field<String>,
-    prefix: Option<Spanned<String>>,
-    from_key: Option<Spanned<String>>,
     #[serde(default)]
-    base64: bool,
+    prefix: Field<Spanned<String>>,
+    #[serde(default)]
+    from_key: Field<Spanned<String>>,
+    #[serde(default)]
+    base64: Field<bool>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -105,17 +104,12 @@ enum Access {
 impl AuthFile {
     /// Reads a file and its password files.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        Self::load(path, Reader::Tool)
+        Self::load(path, Reader::Any)
     }
 
-    /// Like [`AuthFile::read`], but only warns about a mistake with which a member used to start.
-    pub fn read_at_start(path: &Path) -> Result<Self, Error> {
-        Self::load(path, Reader::StartingMember)
-    }
-
-    /// Like [`AuthFile::read_at_start`], but fails instead of waiting for a pipe or a device.
+    /// Like [`AuthFile::read`], but fails instead of waiting for a pipe or a device.
     pub fn read_again(path: &Path) -> Result<Self, Error> {
-        Self::load(path, Reader::RunningMember)
+        Self::load(path, Reader::OnlyRegular)
     }
 
     fn load(path: &Path, reader: Reader) -> Result<Self, Error> {
@@ -132,14 +126,16 @@ impl AuthFile {
             user_lines: BTreeMap::new(),
             logins: BTreeMap::new(),
         };
+        reject_blanks(&[("users", users.is_blank()), ("roles", roles.is_blank())])
+            .map_err(|problem| file.error(1, &problem))?;
         // Pruning with a file that a failed command has left empty would delete everything.
-        if users.is_none() && roles.is_none() {
+        if users.value().is_none() && roles.value().is_none() {
             return Err(file.error(1, "expected users or roles"));
         }
-        for role in roles.into_iter().flatten() {
+        for role in roles.value().into_iter().flatten() {
             file.add_role(role, &text)?;
         }
-        for user in users.into_iter().flatten() {
+        for user in users.value().into_iter().flatten() {
             file.add_user(user)?;
         }
         Ok(file)
@@ -166,10 +162,6 @@ impl AuthFile {
         self.error(value.referenced.line(), problem)
     }
 
-    fn warn_at<T>(&mut self, value: &Spanned<T>, problem: &str) {
-        self.warnings.push(self.error_at(value, problem));
-    }
-
     fn check_name<T>(
         &self,
         name: &Spanned<String>,
@@ -186,14 +178,15 @@ impl AuthFile {
         Err(self.error_at(name, &problem))
     }
 
-    fn add_role(&mut self, role: RoleEntry, text: &Text) -> Result<(), Error> {
+    fn add_role(&mut self, role: &RoleEntry, text: &Text) -> Result<(), Error> {
         self.check_name(&role.name, &self.accounts.roles)?;
+        reject_blanks(&[("permissions", role.permissions.is_blank())])
+            .map_err(|problem| self.error_at(&role.name, &problem))?;
         let mut permissions = Vec::new();
         let mut ranges = BTreeSet::new();
-        for entry in &role.permissions {
-            if entry.value.range_end.is_blank() && entry.value.key.is_some() {
-                self.warn_at(entry, "range-end has no value, so only one key is granted");
-            }
+        for entry in role.permissions.value().into_iter().flatten() {
+            reject_blanks(&entry.value.blanks())
+                .map_err(|problem| self.error_at(entry, &problem))?;
             let error = |problem| self.error_at(entry, problem);
             let (key, range_end) = entry.value.range(text).map_err(error)?;
             if !ranges.insert((key.clone(), range_end.clone())) {
@@ -207,20 +200,25 @@ impl AuthFile {
             });
         }
         if role.name.value != ROOT {
-            self.accounts.roles.insert(role.name.value, permissions);
+            self.accounts
+                .roles
+                .insert(role.name.value.clone(), permissions);
         } else if !permissions.is_empty() {
             return Err(self.error_at(&role.name, "the role root always has full access"));
         }
         Ok(())
     }
 
-    fn add_user(&mut self, user: UserEntry) -> Result<(), Error> {
+    fn add_user(&mut self, user: &UserEntry) -> Result<(), Error> {
         self.check_name(&user.name, &self.accounts.users)?;
-        if user.password_file.is_blank() && !user.no_password {
-            let problem = "password-file has no value, so this user's password is not set";
-            self.warn_at(&user.name, problem);
-        }
-        let login = match (user.password_file.value(), user.no_password) {
+        let blanks = [
+            ("password-file", user.password_file.is_blank()),
+            ("no-password", user.no_password.is_blank()),
+            ("roles", user.roles.is_blank()),
+        ];
+        reject_blanks(&blanks).map_err(|problem| self.error_at(&user.name, &problem))?;
+        let no_password = user.no_password.value() == Some(&true);
+        let login = match (user.password_file.value(), no_password) {
             (None, false) => Login::Unknown,
             (None, true) => Login::NoPassword,
             (Some(file), false) => self.login(file)?,
@@ -229,14 +227,14 @@ impl AuthFile {
             }
         };
         let mut roles = BTreeSet::new();
-        for role in user.roles {
+        for role in user.roles.value().into_iter().flatten() {
             if role.value != ROOT && !self.accounts.roles.contains_key(&role.value) {
                 let problem = format!("role {:?} is not defined in this file", role.value);
-                return Err(self.error_at(&role, &problem));
+                return Err(self.error_at(role, &problem));
             }
-            roles.insert(role.value);
+            roles.insert(role.value.clone());
         }
-        let name = user.name.value;
+        let name = user.name.value.clone();
         let line = user.name.referenced.line();
         self.user_lines.insert(name.clone(), line);
         self.accounts.users.insert(name, User { login, roles });
@@ -259,44 +257,31 @@ impl AuthFile {
         let in_file = |problem: &str| format!("{}: {problem}", path.display());
         let error = |problem: &str| self.error_at(name, &in_file(problem));
         let content = read(path, self.reader).map_err(|cause| error(&cause.to_string()))?;
-        if let Some(damage) = self.damage(&content) {
-            self.warn_at(name, &in_file(&format!("{damage}, so {DAMAGE_EFFECT}")));
-            return Ok(Login::Damaged);
-        }
         let text = Text::decode(&content).map_err(|cause| error(&cause.problem))?;
+        // A power loss can leave zero bytes in place of data. bcrypt equates them with the empty
+        // password, and what remains beside them may be short enough to guess.
+        if text.as_str().contains('\0') {
+            return Err(error("the file is damaged: it contains zero bytes"));
+        }
+        if text
+            .as_str()
+            .chars()
+            .all(|c| c.is_whitespace() || is_invisible(c))
+        {
+            return Err(error("the password is empty"));
+        }
         let mut lines = text.as_str().lines();
-        let password = match (lines.next().unwrap_or_default(), lines.next()) {
-            (_, Some(_)) => return Err(error("the password has more than one line")),
-            ("", _) => return Err(error("the password is empty")),
-            (password, _) => password,
+        let (Some(password), None) = (lines.next(), lines.next()) else {
+            return Err(error("the password has more than one line"));
         };
         if password.len() > MAX_PASSWORD_BYTES {
             let problem = format!("the password exceeds {MAX_PASSWORD_BYTES} bytes");
             return Err(error(&problem));
         }
         if let Some(problem) = invisible_part(password) {
-            self.warn_at(name, &in_file(problem));
+            self.warnings.push(self.error_at(name, &in_file(problem)));
         }
         Ok(Login::Password(password.to_owned()))
-    }
-
-    /// Describes the damage to a password file that must neither be used nor stop a member.
-    ///
-    /// A power loss can leave zero bytes in place of data. bcrypt equates them with the empty password,
-    /// and what remains beside them may be short enough to guess.
-    fn damage(&self, content: &[u8]) -> Option<&'static str> {
-        let decoded = go_compat::decode_bom(content);
-        let text = decoded.strip_suffix(b"\n").unwrap_or(&decoded[..]);
-        let text = text.strip_suffix(b"\r").unwrap_or(text);
-        let is_member = self.reader != Reader::Tool;
-        let mark = BYTE_ORDER_MARK.as_bytes();
-        if text.starts_with(b"\0") || text.ends_with(b"\0") {
-            Some(ZEROED)
-        } else if text == mark || text.is_empty() && is_member && content.starts_with(mark) {
-            Some(ONLY_MARK)
-        } else {
-            None
-        }
     }
 }
 
@@ -321,13 +306,23 @@ fn invisible_part(password: &str) -> Option<&'static str> {
 }
 
 impl PermissionEntry {
+    fn blanks(&self) -> [(&'static str, bool); 5] {
+        [
+            ("key", self.key.is_blank()),
+            ("range-end", self.range_end.is_blank()),
+            ("prefix", self.prefix.is_blank()),
+            ("from-key", self.from_key.is_blank()),
+            ("base64", self.base64.is_blank()),
+        ]
+    }
+
     /// Returns the key and range end that `etcdctl role grant-permission` would send.
     fn range(&self, text: &Text) -> Result<(Bytes, Bytes), &'static str> {
         match (
-            &self.key,
+            self.key.value(),
             self.range_end.value(),
-            &self.prefix,
-            &self.from_key,
+            self.prefix.value(),
+            self.from_key.value(),
         ) {
             (None, None, Some(all), None) | (None, None, None, Some(all))
                 if all.value.is_empty() =>
@@ -361,7 +356,7 @@ impl PermissionEntry {
         if key.is_empty() || key.len() > MAX_NAME_BYTES {
             return Err("a key is empty or too long");
         }
-        if !self.base64 {
+        if self.base64.value() != Some(&true) {
             return Ok(key.to_owned().into());
         }
         let decoded = BASE64_STANDARD.decode(key);
@@ -371,8 +366,8 @@ impl PermissionEntry {
 
 fn read(path: &Path, reader: Reader) -> io::Result<Vec<u8>> {
     let file = match reader {
-        Reader::Tool | Reader::StartingMember => File::open(path)?,
-        Reader::RunningMember => open_regular(path)?,
+        Reader::Any => File::open(path)?,
+        Reader::OnlyRegular => open_regular(path)?,
     };
     yaml_file::read(file, MAX_FILE_BYTES)
 }

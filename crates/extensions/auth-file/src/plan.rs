@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use api::authpb::{Permission, UserAddOptions, permission::Type};
 use api::etcdserverpb as pb;
 use auth::AuthOp;
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use go_compat::quote;
 
 use crate::print::permission;
-use crate::{Accounts, AuthFile, Error, Login, ROOT, access_by_range};
+use crate::{Accounts, AuthFile, Error, Login, ROOT, User, access_by_range};
 
 /// One request of a plan.
 pub struct Change {
@@ -18,7 +17,7 @@ pub struct Change {
     pub op: AuthOp,
     /// What the request does, for the operator.
     pub description: String,
-    /// Whether it removes something that the file does not list.
+    /// Whether it deletes a user or a role that the file does not name.
     pub is_pruning: bool,
 }
 
@@ -27,7 +26,7 @@ struct Plan(Vec<Change>);
 
 impl AuthFile {
     /// Returns the changes that turn `current` into this file. They never lock root out. If the
-    /// cluster serves clients, pass them through [`order`](crate::order()).
+    /// cluster has authentication, pass them through [`order`](crate::order()).
     pub fn plan(&self, current: &Accounts) -> Result<Vec<Change>, Error> {
         let wanted = &self.accounts;
         let mut plan = Plan::default();
@@ -40,14 +39,8 @@ impl AuthFile {
             plan.set_permissions(name, permissions, old.unwrap_or_default());
         }
         for (name, user) in &wanted.users {
-            let old = current.users.get(name);
-            plan.set_login(name, &user.login, old.map(|old| &old.login))
+            plan.set_user(name, user, current.users.get(name))
                 .map_err(|problem| self.user_error(name, problem))?;
-            plan.set_roles(
-                name,
-                &user.roles,
-                old.map_or(&BTreeSet::new(), |old| &old.roles),
-            );
         }
         for name in current.users.keys() {
             if name != ROOT && !wanted.users.contains_key(name) {
@@ -74,15 +67,6 @@ pub(crate) fn leave_and_rejoin(name: &str, roles: &BTreeSet<String>) -> Vec<Chan
     plan.set_roles(name, &none, roles);
     plan.set_roles(name, roles, &none);
     plan.0
-}
-
-/// Returns a random, unknown password. Unlike a user without a password, its user can be given a
-/// real one later.
-#[allow(clippy::disallowed_methods)] // a secret, not a decision
-fn unknown_password() -> Result<String, &'static str> {
-    let mut bytes = [0; 32];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| "needs a random password, which failed")?;
-    Ok(BASE64_STANDARD.encode(bytes))
 }
 
 impl Plan {
@@ -119,7 +103,7 @@ impl Plan {
             self.grant(role, access, key, end);
         }
         for ((key, end), access) in old {
-            self.revoke(role, access, key, end).is_pruning = true;
+            self.revoke(role, access, key, end);
         }
     }
 
@@ -135,14 +119,38 @@ impl Plan {
         self.push(op, format!("grant {what} to role {}", quote(role)));
     }
 
-    fn revoke(&mut self, role: &str, access: Type, key: &Bytes, end: &Bytes) -> &mut Change {
+    fn revoke(&mut self, role: &str, access: Type, key: &Bytes, end: &Bytes) {
         let op = AuthOp::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
             role: role.to_owned(),
             key: key.clone(),
             range_end: end.clone(),
         });
         let what = permission(access, key, end);
-        self.push(op, format!("revoke {what} from role {}", quote(role)))
+        self.push(op, format!("revoke {what} from role {}", quote(role)));
+    }
+
+    fn set_user(
+        &mut self,
+        name: &str,
+        new: &User,
+        mut old: Option<&User>,
+    ) -> Result<(), &'static str> {
+        // While authentication is off, nothing reveals a user's password, or whether it has one. No
+        // request changes the latter either, so only a new user certainly has the login of the file.
+        if new.login != Login::Unknown && old.take_if(|it| it.login == Login::Unknown).is_some() {
+            let op = AuthOp::UserDelete(pb::AuthUserDeleteRequest {
+                name: name.to_owned(),
+            });
+            self.push(op, format!("delete user {} to replace it", quote(name)));
+        }
+        let none = BTreeSet::new();
+        let old_roles = old.map_or(&none, |it| &it.roles);
+        if name == ROOT && old_roles.contains(ROOT) && !new.roles.contains(ROOT) {
+            return Err("cannot lose the role root; add it to the user's roles");
+        }
+        self.set_login(name, &new.login, old.map(|it| &it.login))?;
+        self.set_roles(name, &new.roles, old_roles);
+        Ok(())
     }
 
     fn set_login(
@@ -153,7 +161,6 @@ impl Plan {
     ) -> Result<(), &'static str> {
         match (new, old) {
             (Login::Password(password), None) => self.add_user(name, Some(password)),
-            (Login::Damaged, None) => self.add_user(name, Some(&unknown_password()?)),
             (Login::NoPassword, None) => self.add_user(name, None),
             (_, None) => return Err("is new, and needs password-file or no-password"),
             (Login::Password(password), Some(Login::OtherPassword)) => {
@@ -199,9 +206,7 @@ impl Plan {
             let description = format!("revoke role {} from user {}", quote(&role), quote(name));
             let name = name.to_owned();
             let op = AuthOp::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role });
-            if !op.removes_root() {
-                self.push(op, description).is_pruning = true;
-            }
+            self.push(op, description);
         }
     }
 }

@@ -7,6 +7,7 @@ use member::extension::{MemberView, Peers, Reconfigure};
 use membership::{Member, Membership};
 use peer_transport::ClientError;
 
+use crate::credentials::Credentials;
 use crate::protocol::{JoinRequest, STATUS_ROUTE, parse_status};
 
 /// For how many election timeouts an old ID must be silent before it is removed.
@@ -21,6 +22,7 @@ pub(crate) struct Admission {
     pub view: MemberView,
     pub peers: Peers,
     pub reconfigure: Reconfigure,
+    pub credentials: Credentials,
     pub turn: tokio::sync::Mutex<()>,
 }
 
@@ -87,8 +89,13 @@ fn validate(joiner: &JoinRequest, cluster_id: u64) -> Result<(), String> {
 
 impl Admission {
     /// Adds the joiner as a learner or promotes it. Every step can be repeated after a failure.
-    pub async fn admit(&self, joiner: &JoinRequest) -> Result<(), String> {
+    /// `is_verified` says whether the request has come with a verified certificate.
+    pub async fn admit(&self, joiner: &JoinRequest, is_verified: bool) -> Result<(), String> {
         validate(joiner, self.view.cluster_id)?;
+        if !is_verified {
+            self.confirm_quorum().await?;
+            self.credentials.check_open(&self.view)?;
+        }
         let Ok(_turn) = self.turn.try_lock() else {
             return Err("another member is joining".to_owned());
         };

@@ -11,6 +11,7 @@ use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 
 use crate::admission::{Admission, locate};
 use crate::arrival::{Origin, Started};
+use crate::credentials::Credentials;
 use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, encode, rejection};
 use crate::role::Role;
@@ -30,11 +31,18 @@ pub struct AutoJoin {
 
 impl AutoJoin {
     /// Creates the extension, with the result of [`crate::Arrival::confirm`].
-    pub fn new(started: Started, view: MemberView, peers: Peers, reconfigure: Reconfigure) -> Self {
+    pub fn new(
+        started: Started,
+        view: MemberView,
+        peers: Peers,
+        reconfigure: Reconfigure,
+        credentials: Credentials,
+    ) -> Self {
         let admission = Admission {
             view,
             peers,
             reconfigure,
+            credentials,
             turn: tokio::sync::Mutex::default(),
         };
         Self {
@@ -185,7 +193,7 @@ impl Extension for AutoJoin {
                 Ok(joiner) => joiner,
                 Err(error) => return routes::respond(StatusCode::BAD_REQUEST, error.to_string()),
             };
-            match self.admission.admit(&joiner).await {
+            match self.admission.admit(&joiner, request.is_verified).await {
                 Ok(()) => routes::respond(StatusCode::NO_CONTENT, ""),
                 Err(reason) => routes::respond(StatusCode::CONFLICT, reason),
             }

@@ -11,6 +11,7 @@
 
 mod admission;
 mod arrival;
+mod credentials;
 mod decision;
 mod extension;
 mod gather;
@@ -25,6 +26,7 @@ mod startup;
 mod wait_log;
 
 pub use arrival::{Arrival, Started};
+pub use credentials::{Credentials, clients_need_certificate};
 pub use extension::AutoJoin;
 pub use objection::BackupStore;
 pub use protocol::Announcement;

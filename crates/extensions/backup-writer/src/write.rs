@@ -372,7 +372,7 @@ impl Driver {
         // The client that asked for a full copy gets the error.
         shared.wants_full = false;
         shared.status.failures += 1;
-        shared.status.error = error.to_string();
+        shared.status.error = logging::redact_userinfo(&error.to_string()).into_owned();
         if self.consecutive_failures >= FAILURES_BEFORE_HANDOVER {
             shared.failing_until = now + self.backups.settings.hold;
         }

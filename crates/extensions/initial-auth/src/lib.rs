@@ -1,5 +1,5 @@
-//! `--initial-auth-file`: seeds a new cluster with users and roles, and withholds the member from
-//! clients until authentication is enabled. docs/internals/auth.md#seeding has the safety argument.
+//! `--initial-auth-file`: seeds a cluster that has no users, and withholds the member from clients
+//! until authentication is enabled. docs/internals/auth.md#seeding has the safety argument.
 
 mod seed;
 mod stage;
@@ -9,25 +9,29 @@ use std::time::Duration;
 
 use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
-use auth::{AuthOp, AuthResponse};
+use auth::{AuthOp, AuthResponse, Switch};
 use auth_file::SEEDING_USER;
-use member::extension::{AuthSetup, Extension, Inspector, LeaderTransfer, MemberView};
+use member::extension::{AuthSetup, Extension, LeaderTransfer, MemberView};
+use membership::Version;
 use peer_transport::BoxFuture;
 use tokio::sync::SetOnce;
 
+use seed::Content;
 pub use seed::{Reading, Seed, log_unread, read};
-use stage::{Stage, has_published};
+use stage::{Stage, UNPROTECTED};
 
 /// How often a waiting member checks its state.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between two warnings of a waiting member.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
+/// What the status and the log say after `auth disable`.
+const DISABLED: &str = "authentication was disabled, although --initial-auth-file is set; run \
+    'etcdctl auth enable', or remove the flag";
 
 /// The extension.
 pub struct InitialAuth {
     seed: Seed,
     view: MemberView,
-    inspector: Inspector,
     setup: AuthSetup,
     transfer: LeaderTransfer,
     done: SetOnce<()>,
@@ -35,17 +39,10 @@ pub struct InitialAuth {
 
 impl InitialAuth {
     /// Creates the extension. An error in `seed` stops the member only if it has to seed.
-    pub fn new(
-        seed: Seed,
-        view: MemberView,
-        inspector: Inspector,
-        setup: AuthSetup,
-        transfer: LeaderTransfer,
-    ) -> Self {
+    pub fn new(seed: Seed, view: MemberView, setup: AuthSetup, transfer: LeaderTransfer) -> Self {
         Self {
             seed,
             view,
-            inspector,
             setup,
             transfer,
             done: SetOnce::new(),
@@ -58,30 +55,56 @@ impl InitialAuth {
     }
 
     fn stage(&self) -> Stage {
-        Stage::of(&self.view, &self.inspector, &self.setup)
+        Stage::of(&self.setup.permissions())
+    }
+
+    fn is_disabled(&self) -> bool {
+        self.setup.permissions().switch() == Switch::Disabled
+    }
+
+    fn is_learner(&self) -> bool {
+        let membership = self.view.membership();
+        membership.local().is_some_and(|own| own.is_learner)
     }
 
     async fn run(self: Arc<Self>) {
         let view = &self.view;
+        if !self.set_up().await {
+            return;
+        }
+        let _ = self.done.set(());
+        // The local state may be from before authentication was enabled again.
+        while !view.is_published() && !view.is_stopping() {
+            view.runtime.sleep(POLL_INTERVAL).await;
+        }
+        if view.is_published() && self.is_disabled() {
+            tracing::warn!("{DISABLED}");
+        }
+    }
+
+    /// Waits until the cluster is seeded, and does that if the leader does not. Returns false if the
+    /// member stops first.
+    async fn set_up(&self) -> bool {
+        let view = &self.view;
         let mut next_attempt = Duration::ZERO;
         let mut next_warning = view.now() + WARN_INTERVAL;
         let mut attempts = 0;
+        let mut progress = None;
+        let mut progressed_at = Duration::ZERO;
         while self.is_pending() {
             if view.is_stopping() {
-                return;
+                return false;
             }
             if view.now() >= next_warning {
-                match self.stage() {
-                    Stage::New if self.seed.get().is_none() => log_unread(),
-                    stage => stage.log_wait(),
-                }
+                self.log_wait();
                 next_warning = view.now() + WARN_INTERVAL;
             }
-            // A leader that serves clients before the seeding has no file.
             let leader = view.leader();
-            let is_needed =
-                leader == view.id || view.membership().member(leader).is_some_and(has_published);
-            if is_needed && view.now() >= next_attempt {
+            let current = (leader, self.setup.permissions().revision());
+            if progress.replace(current) != Some(current) {
+                progressed_at = view.now();
+            }
+            if view.now() >= next_attempt && self.is_turn(leader, progressed_at) {
                 if let Err(error) = self.attempt(leader, attempts).await {
                     tracing::warn!(%error, "failed to set up authentication; retrying");
                 }
@@ -91,39 +114,95 @@ impl InitialAuth {
             }
             view.runtime.sleep(POLL_INTERVAL).await;
         }
-        let _ = self.done.set(());
-        // The local state may be from before authentication was enabled.
-        while !view.is_published() && !view.is_stopping() {
-            view.runtime.sleep(POLL_INTERVAL).await;
-        }
-        if view.is_published() && !self.inspector.is_auth_enabled() {
-            tracing::warn!(
-                hint = "run 'etcdctl auth apply FILE' and 'etcdctl auth enable'",
-                "authentication is disabled, and --initial-auth-file applies only to a new cluster"
-            );
-        }
+        true
+    }
+
+    /// Returns whether this member has to act. A follower cannot tell whether the leader has the file,
+    /// so it waits for as long as the leader makes progress. Otherwise the members of a cluster that
+    /// restarts with the flag would keep interrupting each other.
+    fn is_turn(&self, leader: u64, progressed_at: Duration) -> bool {
+        let view = &self.view;
+        let stage = self.stage();
+        // A leader without the file publishes itself at once.
+        let has_published = |member: &membership::Member| !member.client_urls.is_empty();
+        let may_lack_file = view.membership().member(leader).is_some_and(has_published);
+        let is_overdue =
+            view.now() >= progressed_at + stage.patience() * view.limits.election_timeout;
+        leader == view.id
+            || leader != 0 && stage == Stage::Unprotected
+            || may_lack_file && is_overdue
+    }
+
+    fn log_wait(&self) {
+        let hint = match self.stage() {
+            Stage::Empty | Stage::Begun if self.seed.get().is_none() => return log_unread(),
+            Stage::Empty | Stage::Begun if self.is_learner() => {
+                "a learner cannot do the setup; promote it, or restart a voter with --initial-auth-file"
+            }
+            Stage::Unprotected => UNPROTECTED,
+            _ => "the setup needs a quorum",
+        };
+        tracing::warn!(hint, "serving no clients until authentication is set up");
     }
 
     /// Finishes the seeding within the current term, or asks `leader` for the leadership.
     async fn attempt(&self, leader: u64, earlier_attempts: usize) -> Result<(), api::Error> {
         let term = self.view.raft_status().term;
+        let before = self.stage();
         self.view.linearizable().await?;
+        let is_leader = leader == self.view.id;
         match (self.stage(), self.seed.get()) {
-            (Stage::New, None) if leader == self.view.id => self.hand_over(earlier_attempts),
-            (Stage::Done | Stage::Abandoned, _) | (Stage::New, None) => {}
-            _ if leader != self.view.id => self.transfer.request(),
-            (Stage::Enabled, _) => self.finish(term).await?,
-            (Stage::New, Some(Err(error))) => self.setup.fail(error.to_string()),
-            (Stage::New, Some(Ok(seed))) => {
-                self.begin(term).await?;
-                let enable = AuthOp::Enable(pb::AuthEnableRequest {});
-                for op in seed.current_requests().into_iter().chain([enable]) {
-                    self.setup.propose(term, op).await?;
-                }
-                self.finish(term).await?;
+            (Stage::Done, _) => {}
+            (stage, _) if stage != before && !is_leader => {}
+            (Stage::Enabled, _) => self.finish().await?,
+            (Stage::Unprotected, _) => self.refuse(UNPROTECTED.to_owned()).await,
+            (_, None) if is_leader => self.hand_over(earlier_attempts),
+            (_, None) => {}
+            (_, Some(Err(error))) => self.refuse(error.to_string()).await,
+            (_, Some(Ok(content))) if self.would_accept_empty_password(content) => {
+                let error = "no-password needs a cluster of 3.4 or later; older members would accept an empty password";
+                self.refuse(error.to_owned()).await;
             }
+            (_, Some(Ok(content))) if is_leader => self.apply(term, content).await?,
+            (_, Some(Ok(_))) => self.transfer.request(),
         }
         Ok(())
+    }
+
+    fn would_accept_empty_password(&self, content: &Content) -> bool {
+        content.has_user_without_password() && self.view.membership().predates(Version::V3_4)
+    }
+
+    /// Fails the start unless the auth store changes within a grace period. Other members need the
+    /// quorum for that long to reach the same result.
+    async fn refuse(&self, error: String) {
+        let state = || (self.stage(), self.setup.permissions().revision());
+        let before = state();
+        self.view
+            .runtime
+            .sleep(2 * self.view.limits.election_timeout)
+            .await;
+        if state() == before {
+            self.setup.fail(error);
+        }
+    }
+
+    async fn apply(&self, term: u64, content: &Content) -> Result<(), api::Error> {
+        self.begin(term).await?;
+        let enable = AuthOp::Enable(pb::AuthEnableRequest {});
+        for op in content.current_requests().into_iter().chain([enable]) {
+            match (self.setup.propose(term, op.clone()).await, &op) {
+                // A cluster without users can have roles, whose permissions the file replaces.
+                (Err(api::Error::RoleAlreadyExist), AuthOp::RoleAdd(add)) => {
+                    let role = add.name.clone();
+                    let delete = AuthOp::RoleDelete(pb::AuthRoleDeleteRequest { role });
+                    self.setup.propose(term, delete).await?;
+                    self.setup.propose(term, op.clone()).await?;
+                }
+                (result, _) => drop(result?),
+            }
+        }
+        self.finish().await
     }
 
     /// Leaves the seeding to another voter, whose file may have arrived. The voters take turns,
@@ -169,10 +248,10 @@ impl InitialAuth {
         Ok(())
     }
 
-    async fn finish(&self, term: u64) -> Result<(), api::Error> {
+    async fn finish(&self) -> Result<(), api::Error> {
         let name = SEEDING_USER.into();
         let op = AuthOp::UserDelete(pb::AuthUserDeleteRequest { name });
-        self.setup.propose_as_root(term, op).await?;
+        self.setup.propose_as_root(op).await?;
         tracing::info!("set up authentication from --initial-auth-file");
         Ok(())
     }
@@ -183,7 +262,21 @@ impl Extension for InitialAuth {
         self.view.clone().spawn(self.run());
     }
 
+    /// A learner cannot lead, and so cannot seed. It publishes itself first, because `--auto-join`
+    /// promotes it only then.
     fn before_serving(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            while !self.done.initialized() && !self.is_learner() {
+                self.view.runtime.sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    fn before_ready(&self) -> BoxFuture<'_, ()> {
         Box::pin(async { *self.done.wait().await })
+    }
+
+    fn status_errors(&self) -> Vec<String> {
+        Vec::from_iter(self.is_disabled().then(|| DISABLED.to_owned()))
     }
 }

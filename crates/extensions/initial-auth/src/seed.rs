@@ -24,7 +24,7 @@ impl Seed {
 
     fn fill(&self, path: &Path) {
         self.0
-            .get_or_init(|| Content::new(&AuthFile::read_at_start(path)?, path));
+            .get_or_init(|| Content::new(&AuthFile::read(path)?, path));
     }
 }
 
@@ -69,7 +69,7 @@ impl Reading {
 /// Logs that the file has not been read yet.
 pub fn log_unread() {
     tracing::warn!(
-        hint = "if it or a password file is a named pipe, write to the pipe and close it; only a new cluster waits for that",
+        hint = "if it or a password file is a named pipe, write to the pipe and close it; only a cluster without users waits for that",
         "still reading --initial-auth-file"
     );
 }
@@ -94,6 +94,12 @@ impl Content {
             requests: std::iter::once(root_role).chain(changes).collect(),
             path: file.is_rereadable.then(|| path.to_owned()),
         })
+    }
+
+    pub fn has_user_without_password(&self) -> bool {
+        let lacks_password =
+            |op: &AuthOp| matches!(op, AuthOp::UserAdd(it) if it.password.is_empty());
+        self.requests.iter().any(lacks_password)
     }
 
     /// Returns the requests for what the file holds now. A member can wait long for its peers, and

@@ -1,57 +1,45 @@
-//! The stage of the seeding, which follows from the replicated state alone.
+//! The stage of the seeding, which follows from the auth store alone.
 
+use auth::{Permissions, Switch};
 use auth_file::SEEDING_USER;
-use member::extension::{AuthSetup, Inspector, MemberView};
+
+/// Why a member does not start at [`Stage::Unprotected`].
+pub(crate) const UNPROTECTED: &str = "the cluster has users, but authentication has never been \
+    enabled; run 'etcdctl auth apply FILE' and 'etcdctl auth enable' against a member without \
+    --initial-auth-file, and then start this member again";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// The cluster must be seeded.
-    New,
+    /// The cluster has no users, and must be seeded.
+    Empty,
+    /// A leader is seeding the cluster, or was interrupted.
+    Begun,
     /// Only the deletion of the seeding user remains.
     Enabled,
-    /// Members without the flag have put a half-seeded cluster to use.
-    Abandoned,
-    /// The cluster is seeded, or is not new.
+    /// The cluster has users that the file must not replace, but is open to everyone.
+    Unprotected,
+    /// The cluster has authentication, or an operator has disabled it.
     Done,
 }
 
-/// Returns whether a member may have served clients.
-pub(crate) fn has_published(member: &membership::Member) -> bool {
-    !member.client_urls.is_empty()
-}
-
 impl Stage {
-    pub fn of(view: &MemberView, inspector: &Inspector, setup: &AuthSetup) -> Self {
-        let was_reconfigured = {
-            let members = view.membership();
-            if members.local().is_some_and(has_published) {
-                return Self::Done;
-            }
-            // An initial member without the flag publishes itself at once, which must not leave the
-            // cluster open. The cluster ID is the hash of the initial members.
-            let ids: Vec<u64> = members.members().map(|member| member.id).collect();
-            members.members().any(has_published) && membership::cluster_id(&ids) != view.cluster_id
-        };
-        let is_used =
-            was_reconfigured || view.header().revision > 1 || !inspector.lessor().is_empty();
-        // Read last, so that it is no older than the evidence of use.
-        let auth = setup.permissions();
-        match (auth.has_user(SEEDING_USER), auth.enabled(), is_used) {
-            (false, false, false) if auth.revision() <= 1 => Self::New,
-            (true, false, false) => Self::New,
-            (true, false, true) => Self::Abandoned,
-            (true, true, false) => Self::Enabled,
-            _ => Self::Done,
+    pub fn of(auth: &Permissions) -> Self {
+        match (auth.switch(), auth.has_user(SEEDING_USER)) {
+            (Switch::NeverEnabled, true) => Self::Begun,
+            (Switch::NeverEnabled, false) if auth.has_users() => Self::Unprotected,
+            (Switch::NeverEnabled, false) => Self::Empty,
+            (Switch::Enabled, true) => Self::Enabled,
+            (Switch::Enabled, false) | (Switch::Disabled, _) => Self::Done,
         }
     }
 
-    pub fn log_wait(self) {
-        let hint = if self == Self::Abandoned {
-            "the cluster was used before the setup had finished; run 'etcdctl auth apply FILE' and \
-             'etcdctl auth enable' on a member without --initial-auth-file"
-        } else {
-            "the setup needs a quorum"
-        };
-        tracing::warn!(hint, "serving no clients until authentication is set up");
+    /// Returns for how many election timeouts a follower lets the leader make no progress. A leader
+    /// with the file begins at once, but its later steps hash passwords.
+    pub fn patience(self) -> u32 {
+        match self {
+            Self::Begun | Self::Enabled => 10,
+            Self::Empty => 2,
+            Self::Unprotected | Self::Done => 0,
+        }
     }
 }

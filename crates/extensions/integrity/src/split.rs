@@ -134,7 +134,8 @@ impl Extension for SplitDetector {
     }
 
     fn status_errors(&self) -> Vec<String> {
-        let describe = |url| {
+        let describe = |url: &String| {
+            let url = logging::redact_userinfo(url);
             format!("the cluster is split: a second cluster with the same ID is running at {url}")
         };
         self.found.lock().iter().map(describe).collect()

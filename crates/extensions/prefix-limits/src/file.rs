@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use primitives::Mutex;
 use serde::Deserialize;
-use yaml_file::{Field, Spanned, Text};
+use yaml_file::{Field, Spanned, Text, reject_blanks};
 
 use crate::PrefixLimits;
-use crate::rules::{Mode, Rule, Rules, Setting};
+use crate::rules::{Mode, Rule, Rules};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Bounds the work per write and the number of time series.
@@ -23,7 +23,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 #[serde(deny_unknown_fields)]
 struct Document {
     #[serde(default)]
-    mode: Mode,
+    mode: Field<Mode>,
     limits: Option<Vec<Entry>>,
 }
 
@@ -32,7 +32,7 @@ struct Document {
 struct Entry {
     prefix: Spanned<String>,
     #[serde(default)]
-    depth: u8,
+    depth: Field<u8>,
     #[serde(default)]
     max_keys: Field<u64>,
     #[serde(default)]
@@ -83,6 +83,8 @@ fn parse(source: Text) -> Result<Rules, String> {
     else {
         return Err("the list of limits is missing; write 'limits: []' for none".to_owned());
     };
+    reject_blanks(&[("mode", mode.is_blank())])?;
+    let mode = mode.value().copied().unwrap_or_default();
     if entries.len() > MAX_RULES {
         return Err(format!("there are more than {MAX_RULES} rules"));
     }
@@ -95,24 +97,34 @@ fn parse(source: Text) -> Result<Rules, String> {
                 "{name}: YAML reads this prefix as empty; quote it, or write \"\" for all keys"
             ));
         }
-        if !seen.insert((entry.prefix.value.clone(), entry.depth)) {
+        let rule = rule(entry, mode).map_err(|error| format!("{name}: {error}"))?;
+        if !seen.insert((rule.prefix.clone(), rule.depth)) {
             return Err(format!(
                 "{name}: an earlier rule has the same prefix and depth"
             ));
         }
-        list.push(rule(entry, mode).map_err(|error| format!("{name}: {error}"))?);
+        list.push(rule);
     }
     Ok(Rules { list, source })
 }
 
 fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
     let mode = entry.mode.value().copied().unwrap_or(default_mode);
+    // An exempt rule may clear the limits that it has merged from an anchor.
+    let needs_limit = mode != Mode::Exempt;
+    reject_blanks(&[
+        ("depth", entry.depth.is_blank()),
+        ("mode", entry.mode.is_blank()),
+        ("max-keys", entry.max_keys.is_blank() && needs_limit),
+        ("max-bytes", entry.max_bytes.is_blank() && needs_limit),
+    ])?;
+    let depth = entry.depth.value().copied().unwrap_or_default();
     let max_keys = entry.max_keys.value().copied();
     let has_limit = max_keys.is_some() || entry.max_bytes.value().is_some();
-    if has_limit == (mode == Mode::Exempt) {
+    if has_limit != needs_limit {
         return Err("set max-keys or max-bytes, or else 'mode: exempt'".to_owned());
     }
-    if entry.depth > MAX_DEPTH {
+    if depth > MAX_DEPTH {
         return Err(format!("depth must be at most {MAX_DEPTH}"));
     }
     let size = |text: &String| {
@@ -125,17 +137,9 @@ fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
     if max_keys == Some(0) || max_bytes == Some(0) {
         return Err("a limit must be at least 1; leave it out for none".to_owned());
     }
-    let fields = [
-        (Setting::MaxKeys, entry.max_keys.is_blank()),
-        (Setting::MaxBytes, entry.max_bytes.is_blank()),
-        (Setting::Mode, entry.mode.is_blank()),
-    ];
-    // An exempt rule may clear the limits that it has merged from an anchor.
-    let blank = |(setting, is_blank): (_, bool)| (is_blank && has_limit).then_some(setting);
     Ok(Rule {
-        blanks: fields.into_iter().filter_map(blank).collect(),
         prefix: entry.prefix.value,
-        depth: entry.depth,
+        depth,
         max_keys,
         max_bytes,
         mode,
@@ -197,7 +201,6 @@ impl PrefixLimits {
     fn replace_rules(&self, rules: Result<Rules, String>) {
         let path = &self.path;
         let metrics = &self.member.metrics.own;
-        let rules = rules.and_then(|new| new.check_replaces(&self.rules.load()).map(|()| new));
         metrics.prefix_limits_invalid.set(rules.is_err().into());
         self.status.lock().file_error = rules.as_ref().err().cloned();
         match rules {
@@ -280,22 +283,18 @@ mod tests {
     }
 
     #[test]
-    fn blank_field_does_not_replace_a_setting_in_force() {
-        let rules = |fields: &str| {
-            parse(&format!("mode: report\nlimits: [{{prefix: a, {fields}}}]")).unwrap()
-        };
-        let full = rules("max-keys: 1, max-bytes: 1, mode: enforce");
-        for fields in [
-            "max-keys: , max-bytes: 1, mode: enforce",
-            "max-keys: 1, max-bytes: null, mode: enforce",
-            "max-keys: 1, max-bytes: 1, mode: ",
+    fn only_the_limits_of_an_exempt_rule_may_be_blank() {
+        let rules = |fields: &str| parse(&format!("limits: [{{prefix: a, {fields}}}]"));
+        for blank in [
+            rules("max-keys: , max-bytes: 1"),
+            rules("max-keys: 1, max-bytes: null"),
+            rules("max-keys: 1, mode: "),
+            rules("max-keys: 1, depth: ~"),
+            parse("mode:\nlimits: []"),
         ] {
-            let error = rules(fields).check_replaces(&full).unwrap_err();
+            let error = blank.err().unwrap();
             assert!(error.contains("has no value"), "{error}");
-            // A member that has started with the blank still follows other changes.
-            let changed = rules(&fields.replace('1', "2"));
-            assert_eq!(changed.check_replaces(&rules(fields)), Ok(()));
         }
-        assert_eq!(rules("max-bytes: 1").check_replaces(&full), Ok(()));
+        assert!(rules("max-keys: , mode: exempt").is_ok());
     }
 }

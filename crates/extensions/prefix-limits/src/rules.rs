@@ -27,32 +27,6 @@ impl Mode {
     }
 }
 
-/// An optional field of a rule.
-#[derive(Clone, Copy)]
-pub(crate) enum Setting {
-    MaxKeys,
-    MaxBytes,
-    Mode,
-}
-
-impl Setting {
-    fn name(self) -> &'static str {
-        match self {
-            Self::MaxKeys => "max-keys",
-            Self::MaxBytes => "max-bytes",
-            Self::Mode => "mode",
-        }
-    }
-
-    fn differs(self, a: &Rule, b: &Rule) -> bool {
-        match self {
-            Self::MaxKeys => a.max_keys != b.max_keys,
-            Self::MaxBytes => a.max_bytes != b.max_bytes,
-            Self::Mode => a.mode != b.mode,
-        }
-    }
-}
-
 /// The limits of each prefix that is `depth` levels below `prefix`.
 pub(crate) struct Rule {
     pub prefix: String,
@@ -60,8 +34,6 @@ pub(crate) struct Rule {
     pub max_keys: Option<u64>,
     pub max_bytes: Option<u64>,
     pub mode: Mode,
-    /// The fields that the file names without a value, and that count as left out.
-    pub blanks: Vec<Setting>,
     /// When an excess was last logged, and its scope.
     pub last_excess: Mutex<Option<(Duration, Vec<u8>)>>,
 }
@@ -110,32 +82,11 @@ impl Rules {
         rule.mode != Mode::Exempt && !self.list.iter().any(overrides)
     }
 
-    /// Fails if a field without a value would change one of the `current` rules.
-    pub fn check_replaces(&self, current: &Self) -> Result<(), String> {
-        for (number, new) in (1..).zip(&self.list) {
-            let is_same = |old: &&Rule| old.prefix == new.prefix && old.depth == new.depth;
-            if let Some(old) = current.list.iter().find(is_same)
-                && let Some(blank) = new.blanks.iter().find(|blank| blank.differs(old, new))
-            {
-                let prefix = &new.prefix;
-                let field = blank.name();
-                return Err(format!(
-                    "rule {number} ({prefix:?}): {field} has no value; set one, or leave the field out"
-                ));
-            }
-        }
-        Ok(())
-    }
-
     /// Warns about what the file's author probably did not intend.
     pub fn warn_about_mistakes(&self) {
         for rule in &self.list {
             let prefix = &rule.prefix;
             let depth = rule.depth;
-            for field in rule.blanks.iter().map(|blank| blank.name()) {
-                let message = "a field of a prefix limit has no value, and is ignored";
-                tracing::warn!(prefix, depth, field, "{message}");
-            }
             if rule.has_stray_characters() {
                 let message = "a limited prefix begins or ends with white space or a curly quote, which is a part of it";
                 tracing::warn!(prefix, depth, "{message}");

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use auto_defrag::{AutoDefrag, DefragPolicy, NoSpaceCompaction};
-use auto_join::AutoJoin;
+use auto_join::{AutoJoin, Credentials};
 use backup_writer::{BackupEnvironment, BackupWriter};
 use bootstrap::StartError;
 use config::Config;
@@ -23,6 +23,8 @@ pub struct Settings {
     pub backup: Option<BackupEnvironment>,
     /// What the start has recorded, if the member has `--auto-join`.
     pub auto_join: Option<auto_join::Started>,
+    /// Whether a client port demands a certificate.
+    pub clients_need_certificate: bool,
     /// The content of `--initial-auth-file`, if the member has that flag.
     pub seed: Option<Seed>,
     /// The content of `--prefix-limits-file`, if the member has that flag.
@@ -45,6 +47,7 @@ impl Settings {
             defrag: DefragPolicy::new(config),
             backup: BackupEnvironment::from_config(config)?,
             auto_join: None,
+            clients_need_certificate: auto_join::clients_need_certificate(config),
             seed: None,
             limits,
         })
@@ -121,17 +124,22 @@ pub fn assemble(host: &mut Host<'_>, settings: Settings) -> Standard {
         .limits
         .map(|file| host.add_guard(PrefixLimits::new(file, host.view(), host.inspector())));
     let auto_join = settings.auto_join.map(|record| {
+        let credentials = Credentials {
+            needs_certificate: settings.clients_need_certificate,
+            inspector: host.inspector(),
+        };
         host.add(AutoJoin::new(
             record,
             host.view(),
             host.peers(),
             host.reconfigure(),
+            credentials,
         ))
     });
     if let Some(seed) = settings.seed {
         let setup = host.auth_setup();
         let transfer = host.leader_transfer();
-        let extension = InitialAuth::new(seed, host.view(), host.inspector(), setup, transfer);
+        let extension = InitialAuth::new(seed, host.view(), setup, transfer);
         host.add(extension);
     }
     Standard {

@@ -43,6 +43,11 @@ pub trait Acceptor: Send + Sync + 'static {
     /// Prepares an accepted connection. Logs the reason and returns `None` if it rejects the
     /// connection.
     fn accept(&self, io: Accepted) -> BoxFuture<'_, Option<BoxIo>>;
+
+    /// Returns whether it accepts only connections with a verified certificate.
+    fn verifies_peers(&self) -> bool {
+        false
+    }
 }
 
 /// An incoming connection.

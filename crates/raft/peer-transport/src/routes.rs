@@ -50,6 +50,7 @@ impl Route {
             route: self,
             suffix: String::new(),
             body: body.into(),
+            is_verified: false,
         }
     }
 
@@ -71,6 +72,8 @@ pub struct RouteRequest {
     pub suffix: String,
     /// The body; empty for `GET`.
     pub body: Bytes,
+    /// Whether it has arrived over a connection with a verified certificate. The receiver sets this.
+    pub is_verified: bool,
 }
 
 /// The response to a [`RouteRequest`].

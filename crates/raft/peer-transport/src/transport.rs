@@ -285,12 +285,9 @@ impl Transport {
     ) -> io::Result<ListenerHandle> {
         let shared = &self.members.shared;
         let _runtime = shared.runtime.enter();
-        ListenerHandle::start(
-            listener,
-            acceptor,
-            server.clone(),
-            shared.stop.child_token(),
-        )
+        let mut server = server.clone();
+        server.verifies_peers = acceptor.verifies_peers();
+        ListenerHandle::start(listener, acceptor, server, shared.stop.child_token())
     }
 
     /// Discards all messages from and to a peer without closing its connections. For tests.

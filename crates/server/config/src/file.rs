@@ -58,6 +58,15 @@ const SECTIONS: [(&[&str], &str); 7] = [
     ),
 ];
 
+/// The options that protect data, and that are off if they are empty. A key without a value is what
+/// the unset variable of a template leaves.
+const NEEDS_VALUE: [&str; 4] = [
+    table::AUDIT_LOG.name,
+    table::BACKUP_URL.name,
+    table::INITIAL_AUTH_FILE.name,
+    table::PREFIX_LIMITS_FILE.name,
+];
+
 /// Applies a YAML or JSON configuration file. `content` is the result of reading `path`. Returns
 /// the removed options that the file sets, and adds warnings about unknown keys to `records`.
 pub(crate) fn apply(
@@ -146,6 +155,10 @@ fn normalize_own_options(
             }
             // A null would count as absent, and turn encryption off.
             (_, Json::Null) if flag.name == crate::backup::RECIPIENT => Json::Array(Vec::new()),
+            (_, Json::Null) if NEEDS_VALUE.contains(&flag.name) => {
+                let problem = format!("{key} has no value; set one, or remove the key");
+                return Err(FileError::Invalid(problem));
+            }
             _ => continue,
         };
     }

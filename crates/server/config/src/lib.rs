@@ -44,5 +44,6 @@ pub use gates::{FEATURES, Feature, FeatureGates, GROUPS, IGNORED_GATES, Stage};
 pub use kind::{Kind, Value};
 pub use outcome::{Exit, Input, Outcome, Start, Version, failure_records, parse, parse_embedded};
 pub use removed::{Fate, RemovedOption, removed_options};
+pub use secrets::loggable_args;
 pub use settings::{Origin, Settings};
 pub use table::{find, flags};

@@ -70,7 +70,7 @@ pub struct Exit {
     pub code: i32,
 }
 
-/// Parses and validates the command line, and either the configuration file or the environment. See
+/// Parses and validates the command line, the environment and the configuration file. See
 /// `docs/reference/configuration.md` for their precedence.
 pub fn parse(input: &Input<'_>) -> Outcome {
     let mut settings = Settings::defaults();
@@ -127,8 +127,12 @@ fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Co
     }
     let mut settings = Settings::defaults();
     let mut occurrences = match config_file(input, &arguments) {
-        Some(path) => apply_file(&path, input, &mut settings, records)?,
-        None => apply_environment(input, &mut settings, records)?,
+        Some(path) => {
+            let occurrences = apply_file(&path, input, &mut settings, records)?;
+            add_own_options(input, Settings::defaults(), &mut settings, records)?;
+            occurrences
+        }
+        None => apply_environment(input.variables, &mut settings, records)?,
     };
     occurrences.extend(command_line::parse(input.args, &mut settings)?.removed);
     let file = table::CONFIG_FILE.name;
@@ -175,11 +179,12 @@ fn configure(
     let file = config_file(input, &settings);
     let mut file_warnings = Vec::new();
     let occurrences = if let Some(path) = &file {
-        file_warnings.extend(displaced_own_options(input, &settings));
-        settings = Settings::defaults();
-        apply_file(path, input, &mut settings, &mut file_warnings)?
+        let arguments = std::mem::replace(&mut settings, Settings::defaults());
+        let occurrences = apply_file(path, input, &mut settings, &mut file_warnings)?;
+        add_own_options(input, arguments, &mut settings, records)?;
+        occurrences
     } else {
-        let mut occurrences = apply_environment(input, &mut settings, records)?;
+        let mut occurrences = apply_environment(input.variables, &mut settings, records)?;
         occurrences.extend(line.removed);
         raise_raft_timeouts(&mut settings, records);
         occurrences
@@ -207,18 +212,34 @@ fn configure(
     Ok((build::build(settings, log), early))
 }
 
-/// Warns about the options that etcd lacks and that a configuration file displaces. Backups or
-/// authentication would otherwise stay off without a word.
-fn displaced_own_options(input: &Input<'_>, settings: &Settings) -> Vec<Record> {
-    let has_variable = |wanted: String| input.variables.iter().any(|(name, _)| *name == wanted);
-    table::flags()
-        .filter(|flag| flag.section == Section::Own)
-        .filter(|flag| settings.is_set(flag.name) || has_variable(flag.variable()))
-        .map(|flag| {
-            Record::new(Level::Warn, "ignored option outside the configuration file")
-                .field("key", flag.name)
-        })
-        .collect()
+/// Adds to the settings of a file the options that etcd lacks, from the command line's settings in
+/// `outside` and from the environment. A file displaces only etcd's options, because backups or
+/// authentication would otherwise stay off.
+fn add_own_options(
+    input: &Input<'_>,
+    mut outside: Settings,
+    file: &mut Settings,
+    records: &mut Vec<Record>,
+) -> Result<(), Failure> {
+    let own = table::flags().filter(|flag| flag.section == Section::Own);
+    let mut variables = input.variables.to_vec();
+    variables.retain(|(name, _)| own.clone().any(|flag| flag.variable() == *name));
+    apply_environment(&variables, &mut outside, records)?;
+    for flag in own.filter(|flag| outside.is_set(flag.name)) {
+        let name = flag.name;
+        let (value, origin) = (outside.value(name), outside.origin(name));
+        if file.is_set(name) && file.value(name) != value {
+            let spelling = match origin {
+                Origin::Environment => flag.variable(),
+                _ => format!("--{name}"),
+            };
+            return Err(Failure::Invalid(format!(
+                "{spelling} conflicts with {name} in the configuration file; remove one of them"
+            )));
+        }
+        file.put(name, value.clone(), origin);
+    }
+    Ok(())
 }
 
 /// Returns the path of the configuration file, from the command line or else the environment.
@@ -256,11 +277,11 @@ fn apply_file(
 
 /// Reads the settings from the environment, and returns the removed options in it.
 fn apply_environment(
-    input: &Input<'_>,
+    variables: &[(String, String)],
     settings: &mut Settings,
     records: &mut Vec<Record>,
 ) -> Result<Vec<Occurrence>, Failure> {
-    let (occurrences, variables) = removed::split_variables(input.variables);
+    let (occurrences, variables) = removed::split_variables(variables);
     environment::apply(&variables, settings, records).map_err(|error| match error {
         EnvironmentError::Conflict(record) => Failure::Fatal(record),
         EnvironmentError::Invalid(text) => Failure::Invalid(text),

@@ -1,6 +1,6 @@
 //! Redaction of the options that hold passwords.
 
-use logging::{REDACTED, redact_login};
+use logging::{REDACTED, redact_login, redact_userinfo};
 
 /// Returns an option's value with any password redacted.
 pub(crate) fn loggable(option: &str, value: &str) -> String {
@@ -26,8 +26,8 @@ fn has_unknown_option(url: &str) -> bool {
     })
 }
 
-/// Returns the command line with passwords redacted.
-pub(crate) fn loggable_args(args: &[String]) -> Vec<String> {
+/// Returns the command line with passwords redacted, as the log shows it.
+pub fn loggable_args(args: &[String]) -> Vec<String> {
     fn option(arg: &str) -> &str {
         let name = arg.strip_prefix('-').unwrap_or_default();
         name.trim_start_matches('-')
@@ -35,10 +35,11 @@ pub(crate) fn loggable_args(args: &[String]) -> Vec<String> {
     let previous = std::iter::once("").chain(args.iter().map(String::as_str));
     let redact = |(arg, previous): (&String, &str)| {
         let arg = loggable(option(previous), arg);
-        match arg.split_once('=') {
+        let arg = match arg.split_once('=') {
             Some((flag, value)) => format!("{flag}={}", loggable(option(flag), value)),
             None => arg,
-        }
+        };
+        redact_userinfo(&arg).into_owned()
     };
     args.iter().zip(previous).map(redact).collect()
 }

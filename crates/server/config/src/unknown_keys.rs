@@ -8,6 +8,8 @@ use crate::{Kind, Section, removed_options, table};
 
 /// The longest part of a key that is logged and compared.
 const MAX_KEY_CHARS: usize = 100;
+/// The number of unknown keys that get a suggestion, which compares the key with every option.
+const MAX_SUGGESTIONS: usize = 100;
 
 /// Returns a warning for each unknown key. It never includes the value, which may be a secret.
 pub(crate) fn warnings(root: &Map<String, Json>) -> Vec<Record> {
@@ -17,37 +19,45 @@ pub(crate) fn warnings(root: &Map<String, Json>) -> Vec<Record> {
         .map(crate::RemovedOption::file_path);
     let paths: Vec<Vec<&str>> = current.chain(removed).collect();
     let paths: Vec<&[&str]> = paths.iter().map(Vec::as_slice).collect();
-    section_warnings(root, "", &paths)
+    let mut records = Vec::new();
+    check_section(root, "", &paths, &mut records);
+    records
 }
 
 /// Checks the section at `prefix`. `known` has the paths of its options, relative to it.
-fn section_warnings(section: &Map<String, Json>, prefix: &str, known: &[&[&str]]) -> Vec<Record> {
-    let mut records = Vec::new();
+fn check_section(
+    section: &Map<String, Json>,
+    prefix: &str,
+    known: &[&[&str]],
+    records: &mut Vec<Record>,
+) {
     for (key, value) in section {
         let below: Vec<&[&str]> = (known.iter())
             .filter_map(|path| path.split_first())
             .filter_map(|(first, rest)| first.eq_ignore_ascii_case(key).then_some(rest))
             .collect();
         if below.is_empty() {
-            records.push(warning(prefix, key));
+            records.push(warning(prefix, key, records.len() < MAX_SUGGESTIONS));
         } else if value.is_null() && table::find(key).is_some_and(|it| it.section == Section::Own) {
             // An empty variable in a template leaves such a key.
             let record = Record::new(Level::Warn, "ignored empty key in the configuration file");
             records.push(record.field("key", key.clone()));
         } else if let Json::Object(inner) = value {
             let prefix = format!("{prefix}{}.", key.to_ascii_lowercase());
-            records.extend(section_warnings(inner, &prefix, &below));
+            check_section(inner, &prefix, &below, records);
         }
     }
-    records
 }
 
-fn warning(prefix: &str, key: &str) -> Record {
+fn warning(prefix: &str, key: &str, may_suggest: bool) -> Record {
     // In `{password:x}`, the missing space makes the value a part of the key.
     let key = key.chars().take_while(|c| !matches!(c, ':' | '=' | ' '));
     let key: String = key.take(MAX_KEY_CHARS).collect();
     let record = Record::new(Level::Warn, "ignored unknown key in the configuration file")
         .field("key", format!("{prefix}{key}"));
+    if !may_suggest {
+        return record;
+    }
     let name = key.to_lowercase().replace('_', "-");
     let name = ["--", "etcd-", "experimental-"]
         .iter()

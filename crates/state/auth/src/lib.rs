@@ -37,7 +37,7 @@ pub use password::{
     Cost, HashError, Interest, MAX_PASSWORD_BYTES, PasswordPool, PoolConfig, hash,
     significant_part, verify, wrap_hash,
 };
-pub use permissions::{LeaseKeys, PasswordCheck, Permissions, is_empty_range};
+pub use permissions::{LeaseKeys, PasswordCheck, Permissions, Switch, is_empty_range};
 pub use recover::RecoverError;
 pub use response::{AuthResponse, Login};
 pub use rules::Rules;

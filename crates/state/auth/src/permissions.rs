@@ -92,11 +92,23 @@ pub(crate) struct User {
     pub(crate) grants: Arc<Grants>,
 }
 
+/// Whether authentication is enabled, and whether it ever was.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Switch {
+    /// It has been off since the cluster was formed.
+    #[default]
+    NeverEnabled,
+    /// It is on.
+    Enabled,
+    /// It was turned off with `auth disable`.
+    Disabled,
+}
+
 /// An immutable snapshot of everything that permission checks need, at one auth revision. A change
 /// creates a new snapshot that shares the unchanged parts with the old one.
 #[derive(Clone, Debug, Default)]
 pub struct Permissions {
-    pub(crate) enabled: bool,
+    pub(crate) switch: Switch,
     pub(crate) revision: u64,
     pub(crate) users: UserMap,
 }
@@ -116,13 +128,23 @@ pub struct PasswordCheck {
 impl Permissions {
     /// Returns whether authentication is enabled. While it is disabled, every check passes.
     pub fn enabled(&self) -> bool {
-        self.enabled
+        self.switch == Switch::Enabled
+    }
+
+    /// Like [`Self::enabled`], but also tells whether authentication was enabled before.
+    pub fn switch(&self) -> Switch {
+        self.switch
     }
 
     /// Returns the auth revision, which increases with every change to users, roles and
     /// permissions.
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Returns whether any user exists.
+    pub fn has_users(&self) -> bool {
+        !self.users.is_empty()
     }
 
     /// Returns whether a user exists.
@@ -159,7 +181,7 @@ impl Permissions {
     /// Checks that the caller has the root role. Unlike the key checks, this ignores the auth
     /// revision.
     pub fn is_admin(&self, caller: Caller<'_>) -> Result<(), api::Error> {
-        if !self.enabled {
+        if !self.enabled() {
             return Ok(());
         }
         if caller.username.is_empty() {
@@ -176,7 +198,7 @@ impl Permissions {
     /// status, the alarm list and leases without their keys. The user need not exist, and the auth
     /// revision need not be current.
     pub fn is_identified(&self, has_info: bool) -> Result<(), api::Error> {
-        if self.enabled && !has_info {
+        if self.enabled() && !has_info {
             Err(api::Error::UserEmpty)
         } else {
             Ok(())
@@ -190,7 +212,7 @@ impl Permissions {
         key: &[u8],
         range_end: &[u8],
     ) -> Result<(), api::Error> {
-        if !self.enabled {
+        if !self.enabled() {
             return Ok(());
         }
         if caller.revision == 0 {
@@ -241,7 +263,7 @@ impl Permissions {
 
     /// Starts a login by looking up the hash that the password must match.
     pub fn login(&self, username: &str) -> Result<PasswordCheck, api::Error> {
-        if !self.enabled {
+        if !self.enabled() {
             return Err(api::Error::AuthNotEnabled);
         }
         let user = self
@@ -305,7 +327,7 @@ impl Permissions {
         request: &pb::PutRequest,
         leases: &impl LeaseKeys,
     ) -> Result<(), api::Error> {
-        if !self.enabled {
+        if !self.enabled() {
             return Ok(());
         }
         self.is_put_permitted(caller, &request.key)?;
@@ -342,7 +364,7 @@ impl Permissions {
         request: &pb::TxnRequest,
         leases: &impl LeaseKeys,
     ) -> Result<(), api::Error> {
-        if !self.enabled {
+        if !self.enabled() {
             return Ok(());
         }
         for compare in &request.compare {

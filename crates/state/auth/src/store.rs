@@ -13,7 +13,7 @@ use prost::Message;
 use crate::RecoverError;
 use crate::identity::Caller;
 use crate::password::{self, Cost};
-use crate::permissions::{Grants, Permissions, ROOT, User};
+use crate::permissions::{Grants, Permissions, ROOT, Switch, User};
 use crate::response::{AuthResponse, Login};
 use crate::rules::Rules;
 use crate::view::AuthView;
@@ -42,7 +42,7 @@ pub struct Entry<'a> {
 /// The apply thread owns it, and other threads read it through its [`AuthView`].
 #[derive(Debug)]
 pub struct AuthStore {
-    enabled: bool,
+    switch: Switch,
     pub(crate) revision: u64,
     pub(crate) users: BTreeMap<Bytes, UserRecord>,
     pub(crate) roles: BTreeMap<Bytes, Role>,
@@ -56,7 +56,7 @@ pub struct AuthStore {
 
 /// The enabled flag, auth revision, users and roles loaded from a database.
 type Loaded = (
-    bool,
+    Switch,
     u64,
     BTreeMap<Bytes, UserRecord>,
     BTreeMap<Bytes, Role>,
@@ -72,7 +72,7 @@ impl AuthStore {
         cost: Cost,
     ) -> Result<Self, RecoverError> {
         let mut store = Self {
-            enabled: false,
+            switch: Switch::NeverEnabled,
             revision: 0,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
@@ -96,9 +96,9 @@ impl AuthStore {
     /// Invalidates the tokens of users that were deleted or have a new password, and all tokens if
     /// authentication is now disabled.
     pub fn recover(&mut self, source: &impl Source) -> Result<(), RecoverError> {
-        let (enabled, revision, users, roles) = load(source)?;
+        let (switch, revision, users, roles) = load(source)?;
         let old = std::mem::replace(&mut self.users, users);
-        self.enabled = enabled;
+        self.switch = switch;
         self.revision = revision;
         self.roles = roles;
         for (name, user) in &old {
@@ -112,7 +112,7 @@ impl AuthStore {
                     .drop_user(&String::from_utf8_lossy(name));
             }
         }
-        if !enabled {
+        if !self.enabled() {
             self.view.provider().drop_all();
         }
         self.compile_all();
@@ -189,7 +189,7 @@ impl AuthStore {
             AuthOp::UserList(_) => Ok(AuthResponse::UserList(self.user_list())),
             AuthOp::RoleList(_) => Ok(AuthResponse::RoleList(self.role_list())),
         };
-        if self.revision != before || self.enabled != self.permissions.enabled {
+        if self.revision != before || self.switch != self.permissions.switch {
             self.publish();
         }
         response
@@ -200,7 +200,7 @@ impl AuthStore {
         request: &pb::InternalAuthenticateRequest,
         entry: &Entry<'_>,
     ) -> Result<Login, api::Error> {
-        if !self.enabled {
+        if !self.enabled() {
             return Err(api::Error::AuthNotEnabled);
         }
         let user = self
@@ -233,7 +233,7 @@ impl AuthStore {
 
     /// Unlike all other changes, this one does not increment the auth revision.
     fn enable(&mut self, records: &mut impl Records) -> Result<pb::AuthEnableResponse, api::Error> {
-        if self.enabled {
+        if self.enabled() {
             tracing::info!("authentication is already enabled; ignored auth enable request");
             return Ok(pb::AuthEnableResponse::default());
         }
@@ -244,15 +244,15 @@ impl AuthStore {
         if !has_role(root, ROOT) {
             return Err(api::Error::RootRoleNotExist);
         }
-        self.enabled = true;
+        self.switch = Switch::Enabled;
         records.put(Bucket::Auth, ENABLED_KEY, Bytes::from_static(&[1]));
         tracing::info!("enabled authentication");
         Ok(pb::AuthEnableResponse::default())
     }
 
     fn disable(&mut self, records: &mut impl Records) -> pb::AuthDisableResponse {
-        if self.enabled {
-            self.enabled = false;
+        if self.enabled() {
+            self.switch = Switch::Disabled;
             records.put(Bucket::Auth, ENABLED_KEY, Bytes::from_static(&[0]));
             self.bump_revision(records);
             self.view.provider().drop_all();
@@ -261,10 +261,14 @@ impl AuthStore {
         pb::AuthDisableResponse::default()
     }
 
+    fn enabled(&self) -> bool {
+        self.switch == Switch::Enabled
+    }
+
     fn status(&self) -> pb::AuthStatusResponse {
         pb::AuthStatusResponse {
             header: None,
-            enabled: self.enabled,
+            enabled: self.enabled(),
             auth_revision: self.revision,
         }
     }
@@ -272,7 +276,7 @@ impl AuthStore {
     /// Returns whether root is protected from being locked out, which is the case while
     /// authentication is enabled.
     pub(crate) fn protects_root(&self) -> bool {
-        self.enabled && self.rules.protects_root()
+        self.enabled() && self.rules.protects_root()
     }
 
     /// Increments and stores the auth revision.
@@ -370,7 +374,7 @@ impl AuthStore {
 
     fn publish(&mut self) {
         self.permissions = Arc::new(Permissions {
-            enabled: self.enabled,
+            switch: self.switch,
             revision: self.revision,
             users: self.compiled.clone(),
         });
@@ -396,9 +400,12 @@ pub(crate) fn check_name_len(name: &str) -> Result<(), api::Error> {
 }
 
 fn load(source: &impl Source) -> Result<Loaded, RecoverError> {
-    let enabled = source
-        .get(Bucket::Auth, ENABLED_KEY)?
-        .is_some_and(|value| value.as_ref() == [1]);
+    // The record is absent until authentication is first enabled.
+    let switch = match source.get(Bucket::Auth, ENABLED_KEY)? {
+        None => Switch::NeverEnabled,
+        Some(value) if value.as_ref() == [1] => Switch::Enabled,
+        Some(_) => Switch::Disabled,
+    };
     let revision = match source.get(Bucket::Auth, REVISION_KEY)? {
         Some(value) => {
             let bytes = <[u8; 8]>::try_from(value.as_ref())
@@ -409,7 +416,7 @@ fn load(source: &impl Source) -> Result<Loaded, RecoverError> {
     };
     let users = load_all(source, Bucket::AuthUsers, |user: &UserRecord| &user.name)?;
     let roles = load_all(source, Bucket::AuthRoles, |role: &Role| &role.name)?;
-    Ok((enabled, revision, users, roles))
+    Ok((switch, revision, users, roles))
 }
 
 fn load_all<M: Message + Default>(

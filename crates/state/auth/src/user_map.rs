@@ -32,6 +32,10 @@ impl UserMap {
         self.shards[shard_of(name)].get(name)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.shards.iter().all(|shard| shard.is_empty())
+    }
+
     pub(crate) fn insert(&mut self, name: Bytes, user: User) {
         let shard = shard_of(&name);
         Arc::make_mut(&mut self.shards[shard]).insert(name, Arc::new(user));

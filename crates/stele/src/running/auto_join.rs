@@ -97,8 +97,8 @@ fn warn_if_open(config: &Config, ports: &Ports) {
     if !verifies || config.listen_peer_urls.iter().any(|url| !url.is_tls()) {
         tracing::warn!(
             hint = "use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file",
-            "--auto-join is set without peer certificates; anyone who reaches the peer port can join the cluster and \
-             read all data"
+            "--auto-join is set without peer certificates; anyone who reaches the peer port can join an open \
+             cluster, and no member can join one that demands a login or a client certificate"
         );
     }
 }

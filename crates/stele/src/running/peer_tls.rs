@@ -100,6 +100,10 @@ impl Dialer for TlsDialer {
 pub(super) struct TlsAcceptor(pub ServerTls);
 
 impl Acceptor for TlsAcceptor {
+    fn verifies_peers(&self) -> bool {
+        self.0.verifies_clients()
+    }
+
     fn accept(&self, io: Accepted) -> BoxFuture<'_, Option<BoxIo>> {
         Box::pin(async move {
             // A failed handshake has already been logged.

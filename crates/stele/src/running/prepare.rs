@@ -51,15 +51,17 @@ impl Prepared {
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         // Reject malformed flags of extensions before a new member is bootstrapped.
         standard_extensions::Settings::from_config(&configured)?;
+        let tls_metrics = TlsMetrics::default();
+        let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         let reading = seed::read(&configured)?;
         let is_founder = forms_cluster(&configured) && !wal::exists(fs.as_ref(), &dirs.wal);
         match &reading {
-            Some(reading) if is_founder => seed::require(reading, abort)?,
+            Some(reading) if is_founder => {
+                seed::require(reading, &configured, &ports.dialer, abort)?
+            }
             Some(reading) => seed::check(reading),
             None => {}
         }
-        let tls_metrics = TlsMetrics::default();
-        let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         // With `--auto-join`, it is not known yet whether this process is a member.
         if !configured.auto_join {
             ports.listen_for_clients()?;
@@ -78,7 +80,7 @@ impl Prepared {
         if let Some(reading) = &reading
             && arrival.as_ref().is_some_and(Arrival::forms_cluster)
         {
-            seed::require(reading, abort)?;
+            seed::require(reading, &configured, &ports.dialer, abort)?;
         }
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);

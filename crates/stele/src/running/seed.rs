@@ -2,12 +2,15 @@
 //!
 //! Only a member that forms a new cluster must have a valid file. One that restarts or joins rarely
 //! needs it, so a password file that has gone since the first start must not keep that member down.
+//! Neither must an initial member that starts after the others have set the cluster up.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bootstrap::StartError;
 use config::Config;
 use initial_auth::Reading;
+use peer_transport::{Dialer, PeerClient, PeerRuntime};
 use tokio_util::sync::CancellationToken;
 
 use super::prepare::failed;
@@ -34,8 +37,31 @@ pub(super) fn check(reading: &Reading) {
     }
 }
 
-/// Waits for the file, and fails unless it is valid.
-pub(super) fn require(reading: &Reading, abort: &CancellationToken) -> Result<(), StartError> {
+/// Returns whether another initial member reports a member that has served clients.
+fn is_cluster_running(config: &Config, dialer: &Arc<dyn Dialer>) -> Result<bool, StartError> {
+    // With discovery, the members are not known yet.
+    let listed = bootstrap::configured_initial_members(config).unwrap_or_default();
+    let others = listed.into_iter().filter(|it| it.name != config.name);
+    let urls: Vec<String> = others.flat_map(|it| it.peer_urls).collect();
+    let runtime = PeerRuntime::start(1).map_err(failed)?;
+    let client = PeerClient::new(&runtime, Arc::clone(dialer), config.dial_timeout());
+    let cluster = runtime.block_on(client.get_members(&urls, config.request_timeout(), false));
+    runtime.stop(WAIT);
+    let members = cluster.map(|it| it.members).unwrap_or_default();
+    Ok(members.iter().any(|it| !it.client_urls.is_empty()))
+}
+
+/// Waits for the file of an initial member, and fails unless it is valid or the cluster already runs.
+pub(super) fn require(
+    reading: &Reading,
+    config: &Config,
+    dialer: &Arc<dyn Dialer>,
+    abort: &CancellationToken,
+) -> Result<(), StartError> {
+    if !matches!(reading.wait(WAIT), Some(Ok(()))) && is_cluster_running(config, dialer)? {
+        check(reading);
+        return Ok(());
+    }
     let mut waits = 0;
     while !abort.is_cancelled() {
         if let Some(validity) = reading.wait(WAIT) {

@@ -119,6 +119,16 @@ impl<T> Field<T> {
     }
 }
 
+/// Fails if a field has no value. Each pair is the name of a field and its [`Field::is_blank`].
+pub fn reject_blanks(fields: &[(&str, bool)]) -> Result<(), String> {
+    match fields.iter().find(|(_, is_blank)| *is_blank) {
+        Some((name, _)) => Err(format!(
+            "{name} has no value; set one, or leave the field out"
+        )),
+        None => Ok(()),
+    }
+}
+
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Option::deserialize(deserializer)?.map_or(Self::Blank, Self::Set))

@@ -49,16 +49,19 @@ impl Checker {
         Self(Arc::new(Requests { files, state }))
     }
 
-    /// Waits for a check that starts after this call, unless the file system does not respond.
-    pub(crate) async fn check(&self) {
+    /// Waits for a check that starts after this call. If the file system does not respond, returns a
+    /// channel that closes once it has.
+    pub(crate) async fn check(&self) -> Option<watch::Receiver<()>> {
         let Some((mut done, deadline)) = self.request() else {
             // A process that cannot start threads must still renew its certificates.
-            return self.0.files.check();
+            self.0.files.check();
+            return None;
         };
         let waited = tokio::time::timeout_at(deadline.into(), done.changed()).await;
         if waited.is_err() && !std::mem::replace(&mut self.0.state.lock().is_reported, true) {
             self.0.files.report_overdue();
         }
+        waited.is_err().then_some(done)
     }
 
     fn request(&self) -> Option<(watch::Receiver<()>, Instant)> {

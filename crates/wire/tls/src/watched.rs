@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -65,7 +65,8 @@ impl Stamp {
 }
 
 /// A set of files and their parsed content. Valid changes replace the content. Invalid ones are
-/// logged once, and the previous content stays in use.
+/// logged once, and the previous content stays in use. A revocation list is the exception: the
+/// previous one would admit the certificates that the change was meant to revoke.
 pub(crate) struct Watched<T> {
     files: Arc<Files<T>>,
     checker: Checker,
@@ -142,8 +143,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
         Self { files, checker }
     }
 
-    /// Returns the latest valid content. Fails with the current error only if the files have never
-    /// been valid. Blocks.
+    /// Returns the latest valid content. Fails with the current error if the files have never been
+    /// valid, or are a revocation list. Blocks.
     pub(crate) fn get(&self) -> Result<Arc<T>, Error> {
         self.files.get()
     }
@@ -152,6 +153,19 @@ impl<T: Send + Sync + 'static> Watched<T> {
     /// not block once the files have been read.
     pub(crate) async fn latest(&self) -> Result<Arc<T>, Error> {
         self.checker.check().await;
+        self.last_result()
+    }
+
+    /// Like [`Self::latest`], but waits for as long as the file system takes.
+    #[cfg(feature = "server")]
+    pub(crate) async fn current(&self) -> Result<Arc<T>, Error> {
+        if let Some(mut overdue) = self.checker.check().await {
+            let _ = overdue.changed().await;
+        }
+        self.last_result()
+    }
+
+    fn last_result(&self) -> Result<Arc<T>, Error> {
         let latest = self.files.latest.lock().clone();
         latest.unwrap_or_else(|| self.get())
     }
@@ -174,15 +188,29 @@ impl<T: Send + Sync + 'static> Check for Files<T> {
 
     fn report_overdue(&self) {
         self.observer.failed(self.material);
+        let consequence = self.consequence();
         tracing::warn!(
             kind = self.material.name(),
             files = ?log_list(&self.paths),
-            "timed out checking TLS files for changes; the previous ones stay in use"
+            "timed out checking TLS files for changes; {consequence}"
         );
     }
 }
 
 impl<T> Files<T> {
+    fn fails_closed(&self) -> bool {
+        self.material == Material::Crl
+    }
+
+    /// Describes the effect of files that cannot be used.
+    fn consequence(&self) -> &'static str {
+        if self.fails_closed() {
+            "all certificates are refused until the revocation list is repaired"
+        } else {
+            "the previous ones stay in use"
+        }
+    }
+
     fn get(&self) -> Result<Arc<T>, Error> {
         let stamps = self.stamps();
         let mut state = self.state.lock();
@@ -190,6 +218,7 @@ impl<T> Files<T> {
             self.refresh(&mut state);
         }
         let result = match (&state.value, &state.error) {
+            (Some(_), Some(error)) if self.fails_closed() => Err(error.clone()),
             (Some(value), _) => Ok(Arc::clone(value)),
             (None, Some(error)) => Err(error.clone()),
             (None, None) => unreachable!("a refresh leaves a value or an error"),
@@ -237,7 +266,7 @@ impl<T> Files<T> {
             .all(|stamp| stamp.is_settled(now));
         state.end_overlap_if_due(is_in_place);
         state.error = None;
-        let bytes: Result<Vec<_>, _> = self.paths.iter().map(|path| read(path)).collect();
+        let bytes: Result<Vec<_>, _> = self.paths.iter().map(|path| self.read_file(path)).collect();
         if let Ok(bytes) = &bytes
             && state.value.is_some()
             && *bytes == state.bytes
@@ -270,6 +299,14 @@ impl<T> Files<T> {
         }
     }
 
+    fn read_file(&self, path: &str) -> Result<Vec<u8>, Error> {
+        // Opening a pipe can block for good, and the repair of a list would then go unnoticed.
+        if self.fails_closed() && fs::metadata(path).is_ok_and(|meta| meta.file_type().is_fifo()) {
+            return Err(Error::Malformed(format!("read {path}: is a pipe")));
+        }
+        read(path)
+    }
+
     /// Begins an [`Overlap`] with the content in `state.bytes`, or continues the `earlier` one.
     fn keep_previous_cas(
         &self,
@@ -296,11 +333,12 @@ impl<T> Files<T> {
 
     fn report(&self, error: &Error) {
         self.observer.failed(self.material);
+        let consequence = self.consequence();
         tracing::error!(
             kind = self.material.name(),
             files = ?log_list(&self.paths),
             error = %error,
-            "TLS files have changed and cannot be used; the previous ones stay in use"
+            "TLS files have changed and cannot be used; {consequence}"
         );
     }
 }
@@ -368,7 +406,7 @@ mod tests {
     fn setup(path: &str) -> (Arc<Counts>, Watched<String>) {
         let counts = Arc::new(Counts::default());
         let observer: Arc<dyn Observer> = Arc::clone(&counts) as _;
-        let watched = Watched::new(Material::Crl, &[path], &observer, text);
+        let watched = Watched::new(Material::Certificate, &[path], &observer, text);
         (counts, watched)
     }
 
@@ -484,6 +522,27 @@ mod tests {
         wait_until_settled(path);
         assert!(watched.get().is_err());
         assert!(watched.get().is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_revocation_list_is_not_used_while_its_check_hangs() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let counts = Arc::new(Counts::default());
+        let observer: Arc<dyn Observer> = Arc::clone(&counts) as _;
+        let reports = Arc::clone(&counts);
+        let parse = move |bytes: &[Vec<u8>]| {
+            while bytes[0] == b"new" && reports.get().1 == 0 {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            text(bytes)
+        };
+        let paths = [file.path().to_str().unwrap()];
+        let watched = Watched::new(Material::Crl, &paths, &observer, parse);
+        put(file.path(), "old");
+        assert_eq!(*watched.get().unwrap(), "old");
+        put(file.path(), "new");
+        assert_eq!(*watched.current().await.unwrap(), "new");
+        assert_eq!(counts.get(), (2, 1), "the check was overdue");
     }
 
     #[test]

@@ -306,6 +306,11 @@ impl Network for Peers {
                     );
                     return Some(routes::not_found());
                 }
+                // Simulated peers have certificates, as a cluster with authentication needs.
+                let request = RouteRequest {
+                    is_verified: true,
+                    ..request
+                };
                 let response = api.serve(request).await;
                 if route == SPACE_ROUTE && hides_claims {
                     let mut report =

@@ -350,6 +350,7 @@ fn extension_settings(
         },
         backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
         auto_join,
+        clients_need_certificate: false,
         seed: (!auth_file.is_empty()).then(|| initial_auth::read(auth_file.as_ref())),
         limits: None,
     }

@@ -18,7 +18,7 @@ use crate::{Ctl, connect, online};
 const DRY_RUN: Flag<bool> = Flag::switch("dry-run", "print the changes without making them");
 const PRUNE: Flag<bool> = Flag::switch(
     "prune",
-    "also remove the users, roles and grants that the file does not list",
+    "also delete the users and roles that the file does not name",
 );
 
 pub(super) fn apply_command() -> Command {
@@ -62,31 +62,19 @@ async fn apply(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut config = ctl.config().await?;
     let mut client = connect(config.clone(), ctl).await?;
     let mut current = read_accounts(&client).await.map_err(Failure::error)?;
-    for (name, user) in &mut current.users {
-        user.login = match file.accounts.users.get(name).map(|user| &user.login) {
-            Some(Login::Password(password)) => try_login(&client, name, password).await?,
-            Some(Login::NoPassword) => try_login(&client, name, "").await?,
-            _ => continue,
-        };
-    }
+    let is_auth_off = check_logins(&client, &file, &mut current).await?;
     let plan = file.plan(&current).map_err(Failure::error)?.into_iter();
-    let (changes, skipped): (Vec<_>, Vec<_>) =
+    let (mut changes, skipped): (Vec<_>, Vec<_>) =
         plan.partition(|change| !change.is_pruning || ctl.flag(&PRUNE));
-    let changes = auth_file::order(changes, &current, &caller(&config).unwrap_or_default());
+    if is_auth_off {
+        let note = "Authentication is not enabled, so logins cannot be checked, and their users are replaced.";
+        writeln!(ctl.call.err, "{note}")?;
+    } else {
+        changes = auth_file::order(changes, &current, &caller(&config).unwrap_or_default());
+    }
     let lacks_password = |op: &AuthOp| matches!(op, AuthOp::UserAdd(it) if it.password.is_empty());
     if changes.iter().any(|change| lacks_password(&change.op)) {
         require_no_password_support(&client).await?;
-    }
-    // Releases before 3.5 cannot report the status.
-    let status = client.auth_status(pb::AuthStatusRequest {}).await;
-    let is_unchecked = |user: &User| user.login == Login::Unknown;
-    if status.map_or_else(
-        |_| current.users.values().all(is_unchecked),
-        |it| !it.enabled,
-    ) {
-        let warning =
-            "Authentication is not enabled, so existing passwords are neither checked nor changed.";
-        writeln!(ctl.call.err, "{warning}")?;
     }
     let count = changes.len();
     let is_dry_run = ctl.flag(&DRY_RUN);
@@ -138,6 +126,25 @@ async fn read_accounts(client: &Client) -> Result<Accounts, Error> {
         accounts.roles.insert(name, role.await?.perm);
     }
     Ok(accounts)
+}
+
+/// Tries the login of each existing user for which the file has one. Returns whether that has failed
+/// because authentication is off.
+async fn check_logins(
+    client: &Client,
+    file: &AuthFile,
+    current: &mut Accounts,
+) -> Result<bool, Failure> {
+    let mut is_auth_off = false;
+    for (name, user) in &mut current.users {
+        user.login = match file.accounts.users.get(name).map(|user| &user.login) {
+            Some(Login::Password(password)) => try_login(client, name, password).await?,
+            Some(Login::NoPassword) => try_login(client, name, "").await?,
+            _ => continue,
+        };
+        is_auth_off |= user.login == Login::Unknown;
+    }
+    Ok(is_auth_off)
 }
 
 /// Tries a password. No other call reveals whether a user has this password, or has one at all.

@@ -156,9 +156,22 @@ impl<F: Frontend> Console<F> {
             "members": facts.members.iter().map(|status| member(&facts, status)).collect::<Value>(),
             "backup": backup.map(|status| backup_state(status.ok().as_ref())),
             "limits": facts.prefixes.limits.iter().map(limit).collect::<Value>(),
-            "findings": facts.findings(),
+            "findings": without_logins(json!(facts.findings())),
             "samples": self.graphs.samples(),
         }))
+    }
+}
+
+/// Hides the user names and passwords of the URLs in `value`, as the log does.
+fn without_logins(value: Value) -> Value {
+    match value {
+        Value::String(text) => logging::redact_userinfo(&text).into(),
+        Value::Array(items) => items.into_iter().map(without_logins).collect(),
+        Value::Object(fields) => {
+            let hide = |(name, value): (String, Value)| (name, without_logins(value));
+            Value::Object(fields.into_iter().map(hide).collect())
+        }
+        other => other,
     }
 }
 
@@ -167,7 +180,7 @@ fn member(facts: &Facts, status: &MemberStatus) -> Value {
     json!({
         "id": format!("{:x}", member.id),
         "name": member.name,
-        "client_urls": member.client_urls,
+        "client_urls": without_logins(json!(member.client_urls)),
         "is_local": member.id == facts.id,
         "is_leader": member.id == facts.leader,
         "is_learner": member.is_learner,

@@ -250,6 +250,7 @@ impl PeerClient {
             route,
             suffix,
             body,
+            ..
         } = request;
         let mut request = Request::new(full(body));
         *request.method_mut() = route.method();

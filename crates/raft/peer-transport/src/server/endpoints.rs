@@ -65,6 +65,7 @@ impl PeerServer {
                 route,
                 suffix,
                 body,
+                is_verified: self.verifies_peers,
             })
             .await;
         match response.status() {

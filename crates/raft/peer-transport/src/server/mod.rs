@@ -34,6 +34,8 @@ pub struct PeerServer {
     members: Arc<PeerRegistry>,
     api: Arc<dyn PeerApi>,
     receiving: Arc<Semaphore>,
+    /// Whether the listener of this clone accepts only connections with a verified certificate.
+    pub(crate) verifies_peers: bool,
 }
 
 impl PeerServer {
@@ -42,6 +44,7 @@ impl PeerServer {
             members,
             api,
             receiving: Arc::new(Semaphore::new(MAX_CONCURRENT_SNAPSHOTS)),
+            verifies_peers: false,
         }
     }
 

@@ -3,8 +3,9 @@
 //! The parsers of the command line, the environment and the file collect them as [`Occurrence`]s.
 //! [`resolve`] then maps each to its replacement or ignores it, with one warning.
 //!
-//! Only a command-line flag can prevent a start. etcd 3.7 starts whatever a removed variable or file
-//! key says, so one that is unsupported or invalid causes only the warning.
+//! etcd 3.7 starts whatever a removed variable or file key says, so one that is unsupported or invalid
+//! causes only the warning. There are two exceptions: an option that decides which cluster a new
+//! member joins, and a CA file, without which a port would be open.
 
 mod resolve;
 mod table;
@@ -41,6 +42,9 @@ pub enum Fate {
     Unsupported(&'static str),
     /// It is unsupported for a new member, and meaningless for one that has bootstrapped.
     V2Discovery,
+    /// Unless it is off, it asks for a proxy in place of a member. A member that has bootstrapped
+    /// ignores its variable and its file key.
+    V2Proxy,
 }
 
 /// Returns all removed options.
@@ -73,19 +77,6 @@ impl RemovedOption {
     pub(crate) fn file_path(&self) -> Vec<&'static str> {
         file_path(self.name, self.file).unwrap_or_default()
     }
-
-    /// Returns the line that etcd 3.7 prints for this option on its command line, followed by the
-    /// cause and the next step.
-    pub(crate) fn rejection(&self, advice: &str) -> String {
-        let name = self.name;
-        let etcd_error = match self.value {
-            None => format!("flag provided but not defined: -{name}"),
-            Some(value) => {
-                format!("invalid value \"{value}\" for flag -{name}: invalid value \"{value}\"")
-            }
-        };
-        format!("{etcd_error}\nRemove --{name}: {advice}.")
-    }
 }
 
 /// A removed option that the user has set.
@@ -101,6 +92,22 @@ impl Occurrence {
     /// Returns whether the value switches the option off.
     pub(crate) fn is_off(&self) -> bool {
         matches!(self.text.as_str(), "" | "off") || go_compat::parse_bool(&self.text) == Some(false)
+    }
+
+    /// Returns the error with the cause and the next step. For a flag, it begins with the line that
+    /// etcd 3.7 prints.
+    fn rejection(&self, advice: &str) -> String {
+        if self.origin != Origin::CommandLine {
+            return format!("Remove {}: {advice}.", self.spelling());
+        }
+        let name = self.option.name;
+        let etcd_error = match self.option.value {
+            None => format!("flag provided but not defined: -{name}"),
+            Some(value) => {
+                format!("invalid value \"{value}\" for flag -{name}: invalid value \"{value}\"")
+            }
+        };
+        format!("{etcd_error}\nRemove --{name}: {advice}.")
     }
 
     /// Returns the option as the user wrote it. Values are left out unless they are the removed

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use logging::{Level, Record};
 
-use super::table::{NO_V2_DISCOVERY, REMOVED};
+use super::table::{NO_V2_DISCOVERY, NO_V2_PROXY, REMOVED};
 use super::{Fate, Occurrence};
 use crate::flag::variable_name;
 use crate::{Origin, Settings, Value, table};
@@ -42,12 +42,17 @@ pub(crate) fn resolve(
                 let replacement = Replacement::new(name, value, None);
                 replacement.apply(occurrence, &explicit, settings, &is_valid)
             }
-            Fate::V2Discovery if is_flag && !occurrence.is_off() && !has_wal(settings) => {
-                return Err(option.rejection(NO_V2_DISCOVERY));
+            // A new member that ignored either of these two would form a cluster of its own.
+            Fate::V2Discovery if !occurrence.is_off() && !has_wal(settings) => {
+                return Err(occurrence.rejection(NO_V2_DISCOVERY));
+            }
+            Fate::V2Proxy if !occurrence.is_off() && (is_flag || !has_wal(settings)) => {
+                return Err(occurrence.rejection(NO_V2_PROXY));
             }
             Fate::V2Discovery => ignored(occurrence, NO_V2_DISCOVERY),
+            Fate::V2Proxy => ignored(occurrence, NO_V2_PROXY),
             Fate::Unsupported(advice) if is_flag && !occurrence.is_off() => {
-                return Err(option.rejection(advice));
+                return Err(occurrence.rejection(advice));
             }
             Fate::Ignored(reason) | Fate::Unsupported(reason) => ignored(occurrence, reason),
         });
@@ -129,24 +134,19 @@ impl<'a> Replacement<'a> {
             if is_valid(settings) && !is_valid(&mapped) {
                 return Err("the configuration would be invalid with it");
             }
-            if !self.paths_exist() {
+            if !self.log_directories_exist() {
                 return Err("it names a path that does not exist");
             }
         }
         Ok(mapped)
     }
 
-    /// Returns whether the CA file or the directories of the log files exist.
-    fn paths_exist(&self) -> bool {
-        match self.name {
-            "trusted-ca-file" | "peer-trusted-ca-file" => Path::new(self.text).is_file(),
-            "log-outputs" => self
-                .text
-                .split(',')
-                .filter_map(|output| Path::new(output).parent())
-                .all(|dir| dir.as_os_str().is_empty() || dir.is_dir()),
-            _ => true,
-        }
+    /// Returns false if the option names a log file in a directory that does not exist.
+    fn log_directories_exist(&self) -> bool {
+        let outputs = self.text.split(',');
+        let mut dirs = outputs.filter_map(|output| Path::new(output).parent());
+        self.name != table::LOG_OUTPUTS.name
+            || dirs.all(|dir| dir.as_os_str().is_empty() || dir.is_dir())
     }
 }
 

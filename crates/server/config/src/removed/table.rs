@@ -5,7 +5,8 @@ use crate::FileKey;
 
 const NO_V2_API: &str = "the v2 API is not served; move the clients to v3, and migrate any v2 keys \
                          with `etcdutl migrate-v2`";
-const NO_V2_PROXY: &str = "the v2 proxy does not exist; run `etcd gateway` or `etcd grpc-proxy`";
+pub(super) const NO_V2_PROXY: &str =
+    "the v2 proxy does not exist; run `etcd gateway` or `etcd grpc-proxy`";
 pub(super) const NO_V2_DISCOVERY: &str = "v2 discovery does not exist; bootstrap with \
     --initial-cluster, --discovery-srv, or --discovery-endpoints and --discovery-token";
 
@@ -59,7 +60,7 @@ pub(super) static REMOVED: &[RemovedOption] = &[
     option("enable-v2", Fate::Unsupported(NO_V2_API)),
     option("experimental-enable-v2v3", Fate::Unsupported(NO_V2_API)),
     value("v2-deprecation", "not-yet", Fate::Unsupported(NO_V2_API)),
-    option("proxy", Fate::Unsupported(NO_V2_PROXY)),
+    option("proxy", Fate::V2Proxy),
     option("proxy-dial-timeout", Fate::Ignored(NO_V2_PROXY)),
     option("proxy-failure-wait", Fate::Ignored(NO_V2_PROXY)),
     option("proxy-read-timeout", Fate::Ignored(NO_V2_PROXY)),

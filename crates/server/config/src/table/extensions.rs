@@ -124,13 +124,19 @@ flags![
         "initial-auth-file",
         Kind::Text,
         "",
-        "YAML file with the users and roles of a new cluster, which serves no client until authentication is enabled. An existing cluster is not changed.",
+        "YAML file with users and roles. If the cluster has none yet, the member creates them and enables authentication before it serves clients.",
     ),
     INTEGRITY_REPORT_ONLY = extension(
         "integrity-report-only",
         Kind::Bool,
         "false",
         "Only report corruption, divergence and an incomplete log: serve the stored data, as etcd does, and never repair, withdraw, quarantine or stop this member.",
+    ),
+    LEGACY_GATEWAY_PREFIXES = extension(
+        "legacy-gateway-prefixes",
+        Kind::Bool,
+        "false",
+        "Also serve the JSON API under /v3alpha and /v3beta, as etcd 3.3 and 3.4 did.",
     ),
     MAINTENANCE_MODE = extension(
         "maintenance-mode",

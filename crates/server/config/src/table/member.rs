@@ -168,12 +168,6 @@ flags![
         "true",
         "Serve the JSON API over HTTP.",
     ),
-    LEGACY_GATEWAY_PREFIXES = member(
-        "legacy-gateway-prefixes",
-        Kind::Bool,
-        "false",
-        "Also serve the JSON API under /v3alpha and /v3beta, as etcd 3.3 and 3.4 did (not an etcd option).",
-    ),
     RAFT_READ_TIMEOUT = member(
         "raft-read-timeout",
         Kind::Duration,

@@ -27,22 +27,104 @@ fn load(text: &str) -> Result<(Config, Vec<Json>), String> {
     Ok((start.config, warnings))
 }
 
-#[test]
-fn own_options_that_are_empty_or_outside_the_file_are_logged() {
-    let Outcome::Run(start) = config::parse(&Input {
-        args: &["etcd", "--config-file=c.yaml", "--initial-auth-file=a"].map(str::to_owned),
-        variables: &[("ETCD_AUDIT_LOG".to_owned(), "stdout".to_owned())],
-        read_file: &|_| Ok("backup-url:".into()),
+/// Returns the configuration from a file and what stands beside it, or the output of the failure.
+fn load_beside(text: &str, args: &[&str], variables: &[(&str, &str)]) -> Result<Config, String> {
+    let args = [&["etcd", "--config-file=c.yaml"], args].concat();
+    let args: Vec<String> = args.into_iter().map(str::to_owned).collect();
+    let own = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
+    let variables: Vec<_> = variables.iter().map(own).collect();
+    match config::parse(&Input {
+        args: &args,
+        variables: &variables,
+        read_file: &|_| Ok(text.into()),
         version: VERSION,
-    }) else {
-        panic!("the configuration is valid");
-    };
-    for key in ["initial-auth-file", "audit-log", "backup-url"] {
-        assert!(
-            start.late.iter().any(|it| as_json(it)["key"] == key),
-            "{key}"
-        );
+    }) {
+        Outcome::Run(start) => Ok(start.config),
+        Outcome::Exit(exit) => Err(format!("{exit:?}")),
     }
+}
+
+#[test]
+fn own_flags_and_variables_apply_beside_a_file_and_those_of_etcd_do_not() {
+    let args = [
+        "--initial-auth-file=a",
+        "--legacy-gateway-prefixes",
+        "--name=flag",
+        "--max-wals=1",
+    ];
+    let variables = [
+        ("ETCD_BACKUP_ENCRYPTION_RECIPIENT", "key"),
+        ("ETCD_NAME", "variable"),
+        ("ETCD_MAX_SNAPSHOTS", "invalid"),
+    ];
+    let config = load_beside("name: file\nbackup-url: /b", &args, &variables).unwrap();
+    assert_eq!(config.initial_auth_file, "a");
+    assert!(config.legacy_gateway_prefixes);
+    assert_eq!(config.backup.recipients, ["key"]);
+    assert_eq!(config.backup.url, "file:///b");
+    assert_eq!(config.name, "file");
+    assert_eq!(config.origin("max-wals"), config::Origin::Default);
+}
+
+#[test]
+fn an_own_option_must_agree_with_the_file() {
+    let file = "backup-retention: 24h";
+    let variable = |value| [("ETCD_BACKUP_RETENTION", value)];
+    load_beside(file, &["--backup-retention=1d"], &[]).unwrap();
+    load_beside(file, &[], &variable("")).unwrap();
+    for (loaded, problem) in [
+        (
+            load_beside(file, &["--backup-retention=2d"], &[]),
+            "--backup-retention conflicts with backup-retention",
+        ),
+        (
+            load_beside(file, &[], &variable("2d")),
+            "ETCD_BACKUP_RETENTION conflicts with backup-retention",
+        ),
+        (load_beside("", &[], &variable("soon")), "invalid value"),
+        (
+            load_beside("", &["--backup-retention=2d"], &variable("2d")),
+            "conflicting environment variable",
+        ),
+    ] {
+        let error = loaded.unwrap_err();
+        assert!(error.contains(problem), "{error}");
+    }
+}
+
+#[test]
+fn an_embedded_server_takes_own_variables_beside_a_file() {
+    let (config, _) = config::parse_embedded(&Input {
+        args: &["--config-file=c.yaml".to_owned()],
+        variables: &[("ETCD_INITIAL_AUTH_FILE".to_owned(), "a".to_owned())],
+        read_file: &|_| Ok(Vec::new()),
+        version: VERSION,
+    })
+    .unwrap();
+    assert_eq!(config.initial_auth_file, "a");
+}
+
+#[test]
+fn a_key_that_protects_data_needs_a_value() {
+    for key in [
+        "initial-auth-file",
+        "audit-log",
+        "backup-url",
+        "prefix-limits-file",
+    ] {
+        let error = load(&format!("{key}:")).unwrap_err();
+        assert!(error.starts_with(&format!("{key} has no value")), "{error}");
+        load(&format!("{key}: ''")).unwrap();
+    }
+}
+
+#[test]
+fn all_unknown_keys_are_named_but_only_the_first_are_compared_with_the_options() {
+    let lines: Vec<String> = (0..1000).map(|n| format!("backup-url{n}: x")).collect();
+    let (_, warnings) = load(&lines.join("\n")).unwrap();
+    assert_eq!(warnings.len(), 1000);
+    let suggestions = warnings.iter().filter_map(|it| it.get("did-you-mean"));
+    assert_eq!(suggestions.count(), 100);
 }
 
 #[test]

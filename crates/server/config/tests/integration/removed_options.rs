@@ -182,8 +182,56 @@ fn v2_discovery_is_ignored_and_not_logged_once_the_member_has_a_wal() {
 }
 
 #[test]
-fn no_removed_variable_or_file_key_prevents_a_start() {
+fn a_new_member_refuses_every_form_of_an_option_that_selects_its_cluster() {
+    for (key, variable, value, advice) in [
+        (
+            "discovery",
+            "ETCD_DISCOVERY",
+            "http://a/swordfish",
+            "--initial-cluster",
+        ),
+        ("proxy", "ETCD_PROXY", "on", "grpc-proxy"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().to_str().unwrap();
+        let file = format!("{data_dir}/etcd.yaml");
+        std::fs::write(&file, format!("data-dir: {data_dir}\n{key}: '{value}'")).unwrap();
+        let outcomes = || {
+            let by_variable = parse(&["--data-dir", data_dir], &[(variable, value)]);
+            [
+                (by_variable, variable),
+                (parse(&["--config-file", &file], &[]), key),
+            ]
+        };
+        for (outcome, spelling) in outcomes() {
+            let Outcome::Exit(exit) = outcome else {
+                panic!("{spelling} is accepted");
+            };
+            assert_eq!(exit.code, 2);
+            let error = exit.stderr.lines().next().unwrap();
+            assert!(
+                error.starts_with(&format!("Remove {spelling}: ")),
+                "{error}"
+            );
+            assert!(
+                error.contains(advice) && !error.contains("swordfish"),
+                "{error}"
+            );
+        }
+        std::fs::create_dir_all(dir.path().join("member/wal")).unwrap();
+        std::fs::write(dir.path().join("member/wal/0-0.wal"), "").unwrap();
+        for (outcome, spelling) in outcomes() {
+            assert!(matches!(outcome, Outcome::Run(_)), "{spelling}");
+        }
+    }
+}
+
+#[test]
+fn no_other_removed_variable_or_file_key_prevents_a_start() {
     for option in removed_options() {
+        if matches!(option.fate, Fate::V2Discovery | Fate::V2Proxy) {
+            continue;
+        }
         let variable = format!("ETCD_{}", option.name.to_uppercase().replace('-', "_"));
         let any = ["true", "on", "0", "0s", "-1", "x y"];
         let values = option.value.as_ref().map_or(&any[..], std::slice::from_ref);
@@ -199,11 +247,12 @@ fn no_removed_variable_or_file_key_prevents_a_start() {
 }
 
 #[test]
-fn variable_that_names_a_missing_path_is_ignored() {
-    for variable in ["ETCD_CA_FILE", "ETCD_PEER_CA_FILE", "ETCD_LOG_OUTPUT"] {
-        let (_, warnings) = start(&[], &[(variable, "missing/file")]);
-        assert_eq!(warnings[0]["reason"], "it names a path that does not exist");
-    }
+fn a_missing_log_directory_is_ignored_but_not_a_missing_ca() {
+    let variables = ["ETCD_CA_FILE", "ETCD_PEER_CA_FILE", "ETCD_LOG_OUTPUT"];
+    let (config, warnings) = start(&[], &variables.map(|name| (name, "missing/file")));
+    assert_eq!(config.client_tls.trusted_ca_file, "missing/file");
+    assert_eq!(config.peer_tls.trusted_ca_file, "missing/file");
+    assert_eq!(warnings[2]["reason"], "it names a path that does not exist");
 }
 
 #[test]

@@ -156,10 +156,10 @@ async fn heap(cached: u64) -> Vec<u8> {
         .unwrap_or_default()
 }
 
+/// Returns the arguments of the process without their secrets, because these pages need no login.
 fn command_line() -> Vec<String> {
-    std::env::args_os()
-        .map(|argument| argument.to_string_lossy().into_owned())
-        .collect()
+    let args = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
+    config::loggable_args(&args.collect::<Vec<_>>())
 }
 
 fn html(page: String) -> Reply {

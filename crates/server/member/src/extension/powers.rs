@@ -32,7 +32,7 @@ impl AlarmControl {
     }
 }
 
-/// Sets up authentication in a new cluster.
+/// Sets up authentication in a cluster that has never had it.
 pub struct AuthSetup(pub(super) Arc<Member>);
 
 impl AuthSetup {
@@ -44,12 +44,12 @@ impl AuthSetup {
     /// Proposes a request as the leader of `term`. It names no user, and so has no effect once
     /// authentication is enabled.
     pub async fn propose(&self, term: u64, op: AuthOp) -> Result<AuthResponse, api::Error> {
-        self.0.auth_as_leader(term, &Caller::Anonymous, op).await
+        self.0.auth_as_leader(term, op).await
     }
 
-    /// Like [`AuthSetup::propose`], but on behalf of root.
-    pub async fn propose_as_root(&self, term: u64, op: AuthOp) -> Result<AuthResponse, api::Error> {
-        self.0.auth_as_leader(term, &Caller::Root, op).await
+    /// Proposes a request on behalf of root, through whichever member leads.
+    pub async fn propose_as_root(&self, op: AuthOp) -> Result<AuthResponse, api::Error> {
+        member_api::Auth::auth(&*self.0, &Caller::Root, op).await
     }
 
     /// Fails the start of the server.

@@ -190,16 +190,15 @@ impl Member {
         }
     }
 
-    /// Proposes an operation if this member is the leader of `term`, and waits until it is applied.
+    /// Proposes an operation without a user if this member is the leader of `term`, and waits until it
+    /// is applied.
     pub(crate) async fn auth_as_leader(
         &self,
         term: u64,
-        caller: &Caller,
         mut op: AuthOp,
     ) -> Result<AuthResponse, Error> {
         self.prepare_password(&mut op).await?;
-        let info = self.identify(caller).await?;
-        let proposed = self.log.propose(info, Op::Auth(op), Some(term));
+        let proposed = self.log.propose(None, Op::Auth(op), Some(term));
         Ok(expect_response!(proposed.await?, Auth))
     }
 

@@ -401,7 +401,7 @@ impl ServerTls {
             return Ok(());
         }
         if let Some(revoked) = &self.0.revoked {
-            let revoked = revoked.latest().await.map_err(|error| error.to_string())?;
+            let revoked = revoked.current().await.map_err(|error| error.to_string())?;
             revoked.check(&verification.identity.chain)?;
         }
         if let Some(names) = &verification.names

@@ -156,7 +156,7 @@ async fn revocation_applies_from_next_connection() {
     let bob_client = client(&dir.trusting("bob", &bob, &ca));
     let rejection = async |client| handshake(&server, client).await.server.err();
 
-    // As in etcd, a CRL that has never been valid rejects every client certificate.
+    // As in etcd, a CRL that cannot be read rejects every client certificate.
     assert_eq!(
         rejection(&alice_client).await.unwrap(),
         format!("open {}: no such file or directory", files.crl)
@@ -178,8 +178,12 @@ async fn revocation_applies_from_next_connection() {
     dir.put("crl", pem);
     assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
 
-    // Unlike in etcd, the last valid CRL stays in use.
+    // The previous list would admit the certificates that the damaged one was meant to revoke.
     dir.put("crl", &der[..der.len() - 1]);
+    assert!(rejection(&bob_client).await.is_some());
+    std::fs::remove_file(&files.crl).unwrap();
+    assert!(rejection(&bob_client).await.is_some());
+    dir.put("crl", ca.revoke(&[&alice]).1);
     assert_eq!(rejection(&alice_client).await.as_deref(), Some(revoked));
     assert_eq!(rejection(&bob_client).await, None);
     let several = format!("{}{}", ca.revoke(&[&alice]).1, ca.revoke(&[&bob]).1);

@@ -46,12 +46,12 @@ impl Fixture {
         admitted
     }
 
-    /// Asserts that a starting listener admits no client, and that a running one keeps its list.
+    /// Asserts that neither a starting listener nor a running one admits a client.
     async fn assert_malformed(&self, case: &str, file: &[u8]) {
         let running = self.start(&self.second.0);
         let starting = self.start(file);
         assert_eq!(self.admitted(&starting).await, [false; 3], "{case}");
-        assert_eq!(self.admitted(&running).await, [true, false, true], "{case}");
+        assert_eq!(self.admitted(&running).await, [false; 3], "{case}");
     }
 }
 

@@ -17,9 +17,6 @@ fn apply(server: &Server, files: &Files, flags: &[&str]) -> String {
 fn start(binary: PathBuf, files: &Files) -> Server {
     let server = Server::builder(binary).arg(FAST_HASHES).start().unwrap();
     apply(&server, files, &[]);
-    let again = run(&server, &["auth", "apply", &files.path()]);
-    assert!(again.err().contains("Authentication is not enabled"));
-    assert_eq!(again.ok(), "No changes\n");
     // This abbreviation is older than `export`.
     assert_eq!(
         run(&server, &["auth", "e"]).ok(),
@@ -29,7 +26,7 @@ fn start(binary: PathBuf, files: &Files) -> Server {
 }
 
 #[test]
-fn apply_writes_only_differences_and_removes_only_on_request() {
+fn apply_writes_only_differences_and_deletes_users_and_roles_only_on_request() {
     let ann = Files::with_user("ann");
     let bob = Files::with_user("bob");
     let server = start(own::etcd(), &ann);
@@ -42,6 +39,7 @@ fn apply_writes_only_differences_and_removes_only_on_request() {
     );
     for (user, problem) in [
         ("{name: new}", "is new"),
+        ("{name: root}", "cannot lose the role root"),
         (
             "{name: ann, no-password: true}",
             "was created with a password",
@@ -59,8 +57,8 @@ fn apply_writes_only_differences_and_removes_only_on_request() {
     run(&server, &["--user=ann:other", "put", "ann/k", "v"]).ok();
     run(&server, &["--user=bob:other", "put", "bob/k", "v"]).ok();
 
-    // Root changes its own password, and keeps its role.
-    let only_root = Files::new("users: [{name: root, password-file: other}]");
+    // Root changes its own password.
+    let only_root = Files::new("users: [{name: root, password-file: other, roles: [root]}]");
     apply(&server, &only_root, &["--prune"]);
     assert_eq!(
         run(&server, &["--user=root:other", "auth", "export"]).ok(),
@@ -154,10 +152,55 @@ fn export_round_trips(binary: PathBuf) {
     let pruned = narrowed
         .replace("\"007\", ", "")
         .replace("      - {access: write, key: \"a\"}\n", "");
-    for (flag, expected) in [("--prune=false", &narrowed), ("--prune", &pruned)] {
-        apply(&server, &Files::new(&pruned), &[flag]);
-        assert_eq!(export(), *expected);
+    apply(&server, &Files::new(&pruned), &[]);
+    assert_eq!(export(), pruned);
+}
+
+/// Before authentication is enabled, each user has another kind of login than the file gives it.
+fn leaves_no_old_access_while_auth_is_off(binary: PathBuf) {
+    let server = Server::builder(binary).arg(FAST_HASHES).start().unwrap();
+    let old = Files::new(
+        "users:
+- {name: root, password-file: other, roles: [root]}
+- {name: gains, no-password: true, roles: [root]}
+- {name: kept, password-file: other, roles: [r]}
+- {name: loses, password-file: other, roles: [r]}
+- {name: unnamed, password-file: other, roles: [r]}
+roles: [{name: r, permissions: [{access: read, key: a}, {access: read, key: b}]}]",
+    );
+    let new = Files::new(
+        "users:
+- {name: root, password-file: secret, roles: [root]}
+- {name: gains, password-file: secret, roles: [r]}
+- {name: kept}
+- {name: loses, no-password: true, roles: [r]}
+roles: [{name: r, permissions: [{access: read, key: a}]}]",
+    );
+    apply(&server, &old, &[]);
+    let export = Files::new(run(&server, &["auth", "export"]).ok());
+    assert_eq!(apply(&server, &export, &["--prune"]), "No changes\n");
+    apply(&server, &new, &[]);
+    run(&server, &["auth", "enable"]).ok();
+
+    let get = |login: &str, key: &str| run(&server, &["--user", login, "get", key]);
+    assert_fails(&get("root:other", "a"), "authentication failed");
+    assert_ne!(get("loses:other", "a").code, 0);
+    assert_fails(&get("kept:other", "a"), "permission denied");
+    for login in ["gains:secret", "unnamed:other"] {
+        get(login, "a").ok();
+        assert_fails(&get(login, "b"), "permission denied");
     }
+    assert!(apply(&server, &new, &[]).ends_with("No changes\n"));
+}
+
+#[test]
+fn apply_leaves_no_old_access_while_auth_is_off() {
+    leaves_no_old_access_while_auth_is_off(own::etcd());
+}
+
+#[test]
+fn apply_leaves_no_old_access_in_etcd_while_auth_is_off() {
+    leaves_no_old_access_while_auth_is_off(need!(interop::etcd(Version::V37)));
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! A bad file gets an error with its line, before anything changes.
 
-use api::{Error, etcdserverpb as pb};
-use testkit::grpc::Clients;
 use testkit::{Server, own, wait};
 
 use super::{FAST_HASHES, Files, ROOT, assert_fails, retry, run, status};
@@ -23,6 +21,15 @@ const BAD_USERS: &[(&str, &str)] = &[
     ("{name: b, password-file: missing}", "os error 2"),
     ("{name: b, password-file: blank}", "is empty"),
     ("{name: b, password-file: mark}", "is empty"),
+    ("{name: b, password-file: spaces}", "is empty"),
+    ("{name: b, password-file: zeroed}", "zero bytes"),
+    ("{name: b, password-file: torn}", "zero bytes"),
+    ("{name: b, password-file: }", "password-file has no value"),
+    ("{name: b, no-password: }", "no-password has no value"),
+    (
+        "{name: b, no-password: true, roles: }",
+        "roles has no value",
+    ),
     ("{name: b, password-file: long}", "exceeds 72 bytes"),
     ("{name: b, password-file: auth.yaml}", "more than one line"),
     ("{name: b, password-file: /dev/zero}", "too large"),
@@ -31,7 +38,12 @@ const BAD_USERS: &[(&str, &str)] = &[
 const BAD_PERMISSIONS: &[(&str, &str)] = &[
     ("{access: all, key: b}", "unknown variant"),
     ("{key: b}", "missing field `access`"),
-    ("{access: read, prefix: }", "expected one of"),
+    ("{access: read}", "expected one of"),
+    ("{access: read, prefix: }", "prefix has no value"),
+    (
+        "{access: read, key: b, range-end: }",
+        "range-end has no value",
+    ),
     ("{access: read, key: b, prefix: true}", "expected one of"),
     ("{access: read, key: ''}", "empty"),
     ("{access: read, key: b, range-end: a}", "greater"),
@@ -47,6 +59,9 @@ fn apply_names_the_line_and_changes_nothing() {
         let files = Files::new(content);
         files.write("blank", "\n");
         files.write("mark", "\u{feff}\r\n");
+        files.write("spaces", " \u{200b}\n");
+        files.write("zeroed", [0; 4096]);
+        files.write("torn", "hunter2\0\0\0\n");
         files.write("long", "hunter2".repeat(11));
         let output = run(&server, &["auth", "apply", "--prune", &files.path()]);
         assert_fails(&output, &format!("auth.yaml: line {line}: "));
@@ -65,6 +80,12 @@ fn apply_names_the_line_and_changes_nothing() {
         check(format!("{role}\n  - {permission}\n").as_bytes(), 5, problem);
     }
     check(b"users:\n- name: \xff\n", 2, "invalid UTF-8");
+    check(
+        b"roles:\n- name: r\n  permissions:\n",
+        2,
+        "permissions has no value",
+    );
+    check(b"users:\nroles: []\n", 1, "users has no value");
     check(b"hunter2", 1, "");
     check(b"", 1, "");
     assert_eq!(status(&server), before);
@@ -76,8 +97,10 @@ fn a_new_member_exits_before_it_creates_data() {
         "{name: root, no-password: true}",
         "{name: root, roles: [root]}",
         "{name: root, password: hunter2}",
+        "{name: root, password-file: zeroed, roles: [root]}",
     ] {
         let files = Files::new(format!("users:\n- {root}\n"));
+        files.write("zeroed", [0; 8]);
         let mut server = Server::builder(own::etcd()).arg(files.flag()).spawn();
         assert_eq!(server.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
         let log = server.log();
@@ -137,99 +160,16 @@ fn a_member_starts_with_a_likely_mistake_and_names_it() {
     let files = Files::new(
         "users:
 - {name: root, password-file: secret, roles: [root]}
-- {name: a, password-file: mark}
 - {name: b, password-file: spaced}
-- {name: c, password-file: pasted}
-roles:
-- {name: r, permissions: [{access: read, key: a, range-end: }]}",
+- {name: c, password-file: pasted}",
     );
-    files.write("mark", "\u{feff}");
     files.write("pasted", "\u{200b}hunter2");
     files.write("spaced", "hunter2 \r\n");
     let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
     let server = server.start().unwrap();
-    for problem in [
-        "byte order mark",
-        "white space",
-        "invisible",
-        "range-end has no value",
-    ] {
+    for problem in ["white space", "invisible"] {
         server.wait_for_log(problem);
     }
     assert!(!server.log().contains("hunter2"));
     retry(&server, &["--user=b:hunter2 ", "user", "get", "b"]);
-
-    files.write("auth.yaml", "users:\n- name: b\n  password-file:\n");
-    let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
-    assert!(output.err().contains("line 2: password-file has no value"));
-    output.ok();
-}
-
-/// Asserts that a password does not let a user in.
-async fn assert_refused(server: &Server, name: &str, password: &str) {
-    let request = pb::AuthenticateRequest {
-        name: name.to_owned(),
-        password: password.to_owned(),
-    };
-    let login = Clients::new(&server.url()).auth.authenticate(request).await;
-    let error = login.err().as_ref().map(Error::from_status);
-    assert_eq!(error, Some(Error::AuthFailed), "{name}: {password:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_password_file_lets_nobody_in_and_changes_no_stored_user() {
-    let long = "\0".repeat(4096);
-    let damaged = [
-        "\0",
-        "\0\0\0\0\n",
-        &long,
-        "h\0\0\0",
-        "\0\0\0r\r\n",
-        "\u{feff}\0",
-    ];
-    let files = Files::new("");
-    let list = |prefix: &str| {
-        let user = |n| format!("- {{name: {prefix}{n}, password-file: file{n}}}\n");
-        (0..damaged.len()).map(user).collect::<Vec<_>>().concat()
-    };
-    for (n, content) in damaged.iter().enumerate() {
-        files.write(&format!("file{n}"), content);
-    }
-    files.write("mark", "\u{feff}");
-    let stored = "users:
-- {name: root, password-file: secret, roles: [root]}
-- {name: kept, password-file: other}
-- {name: marked, password-file: mark}
-";
-    files.write("auth.yaml", format!("{stored}{}", list("seeded")));
-    let server = Server::builder(own::etcd()).args(&[&files.flag(), FAST_HASHES]);
-    let mut server = server.start().unwrap();
-    server.wait_for_log("zero bytes");
-    assert_refused(&server, "marked", "\u{feff}").await;
-
-    files.write("mark", "repaired");
-    files.write("other", "\0\0\0\0\0\0\0");
-    server.restart().unwrap();
-    files.write("auth.yaml", format!("{stored}{}", list("applied")));
-    let output = run(&server, &[ROOT, "auth", "apply", &files.path()]);
-    assert_eq!(output.code, 0, "{}", output.err());
-    assert!(output.err().contains("zero bytes"));
-    retry(&server, &["--user=kept:other", "user", "get", "kept"]);
-    retry(
-        &server,
-        &["--user=marked:repaired", "user", "get", "marked"],
-    );
-    assert_refused(&server, "kept", "").await;
-    for prefix in ["seeded", "applied"] {
-        for (n, content) in damaged.iter().enumerate() {
-            let name = format!("{prefix}{n}");
-            let line = content.trim_end();
-            retry(&server, &[ROOT, "user", "get", &name]);
-            for password in ["", "\0", line, line.trim_matches('\0')] {
-                assert_refused(&server, &name, password).await;
-            }
-        }
-    }
-    let again = retry(&server, &[ROOT, "auth", "apply", &files.path()]);
-    assert!(again.ends_with("No changes\n"), "{again}");
 }

@@ -1,4 +1,4 @@
-//! `--initial-auth-file` through crashes and elections, and the clusters that it must not change.
+//! `--initial-auth-file` through crashes and elections, and in clusters that already exist.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::auto_join::{Site, wipe};
 /// Stalls the seeding at its first password, after [`ROLES_EXIST`].
 const STALL: &str = "--bcrypt-cost=31";
 const ROLES_EXIST: &str = "granted/updated a permission";
-const NOT_SEEDED: &str = "--initial-auth-file applies only to a new cluster";
+const DISABLED: &str = "authentication was disabled, although --initial-auth-file is set";
 
 fn spawn(args: &[&str]) -> Server {
     Server::builder(own::etcd())
@@ -127,20 +127,25 @@ fn auto_join_seeds_once_although_auth_is_disabled_and_a_volume_and_a_password_ar
     for server in &mut servers {
         assert_eq!(seeded_user(server), "ann");
     }
+    let reports_it =
+        |server: &Server| retry(server, &[ROOT, "endpoint", "status"]).contains(DISABLED);
+    assert!(!reports_it(&servers[0]));
     retry(&servers[0], &[ROOT, "auth", "disable"]);
     let before = status(&servers[0]);
+    assert!(reports_it(&servers[0]));
     wipe(&mut servers[2]);
     std::fs::remove_file(files.0.path().join("other")).unwrap();
     servers[2].respawn();
     assert_eq!(status(&servers[2]), before);
-    servers[2].wait_for_log(NOT_SEEDED);
+    servers[2].wait_for_log(DISABLED);
+    assert!(reports_it(&servers[2]));
 }
 
 fn seeds_beside(binary: &Path) {
     let files = Files::with_user("ann");
     let mut site = Site::new(3, "http");
     let mut servers = Vec::from([0, 1].map(|at| site.spawn_as(binary, at, &[])));
-    retry(&servers[0], &["get", "k"]);
+    retry(&servers[0], &["put", "k", "v"]);
     servers.push(spawn_member(&mut site, 2, &[&files.flag()]));
     for server in &mut servers {
         server.wait_for_log("deleted a user");
@@ -149,25 +154,18 @@ fn seeds_beside(binary: &Path) {
 }
 
 #[test]
-fn a_half_seeded_cluster_that_was_put_to_use_waits_for_the_operator() {
-    let files = Files::with_user("ann");
-    let mut site = Site::new(2, "http");
-    let flag = files.flag();
-    let alone = site.list(1);
-    let mut open = spawn_member(&mut site, 0, &["--auto-join", &alone, &flag, STALL]);
-    open.wait_for_log(ROLES_EXIST);
-    open.remove_arg(STALL);
-    open.remove_arg(&flag);
-    open.restart().unwrap();
-    retry(&open, &["put", "k", "v"]);
-    let new = spawn_member(&mut site, 1, &["--auto-join", &flag]);
-    new.wait_for_log(ROLES_EXIST);
-    new.wait_for_log("serving peer traffic");
-    unserved::assert_refuses(&new);
-
-    retry(&open, &["auth", "apply", &files.path()]);
-    retry(&open, &[ROOT, "auth", "enable"]);
-    assert_eq!(retry(&new, &[ROOT, "get", "k"]), "k\nv\n");
+fn a_half_seeded_cluster_that_was_put_to_use_is_seeded_again() {
+    let old = Files::with_user("ann");
+    let mut server = spawn(&[&old.flag(), STALL]);
+    server.wait_for_log(ROLES_EXIST);
+    server.remove_arg(STALL);
+    server.remove_arg(&old.flag());
+    server.restart().unwrap();
+    retry(&server, &["put", "k", "v"]);
+    let new = Files::with_user("bob");
+    server.add_arg(&new.flag());
+    server.respawn();
+    assert_eq!(seeded_user(&mut server), "bob");
 }
 
 #[test]
@@ -181,30 +179,95 @@ fn an_initial_member_seeds_although_the_leader_is_etcd() {
 }
 
 #[test]
-fn the_flag_changes_no_cluster_that_has_served_even_without_writes() {
+fn an_open_cluster_whose_members_all_restart_with_the_flag_is_protected() {
+    let files = Files::with_user("ann");
+    let mut site = Site::new(3, "http");
+    let mut servers = [0, 1, 2].map(|at| spawn_member(&mut site, at, &[]));
+    retry(&servers[0], &["put", "k", "v"]);
+    retry(&servers[0], &["role", "add", "ann"]);
+    retry(
+        &servers[0],
+        &["role", "grant-permission", "ann", "read", "k"],
+    );
+    for server in &mut servers {
+        server.kill();
+        server.add_arg(&files.flag());
+    }
+    servers.iter_mut().for_each(Server::respawn);
+    for server in &mut servers {
+        assert_eq!(seeded_user(server), "ann");
+    }
+    assert_eq!(retry(&servers[0], &[ROOT, "get", "k"]), "k\nv\n");
+    let as_ann = run(&servers[0], &["--user=ann:other", "get", "k"]);
+    assert_fails(&as_ann, "permission denied");
+}
+
+#[test]
+fn a_member_that_joins_an_open_cluster_protects_it() {
     let files = Files::with_user("ann");
     let mut site = Site::new(2, "http");
     let alone = site.list(1);
     let mut old = spawn_member(&mut site, 0, &["--auto-join", &alone]);
-    let before = status(&old);
-    old.add_arg(&files.flag());
-    old.respawn();
-    old.wait_for_log(NOT_SEEDED);
-    let new = spawn_member(&mut site, 1, &["--auto-join", &files.flag()]);
-    assert_eq!(status(&new), before);
+    retry(&old, &["put", "k", "v"]);
+    let mut new = spawn_member(&mut site, 1, &["--auto-join", &files.flag()]);
+    assert_eq!(seeded_user(&mut new), "ann");
+    assert_eq!(seeded_user(&mut old), "ann");
 }
 
 #[test]
-fn a_restored_cluster_is_not_seeded() {
+fn a_member_refuses_a_cluster_with_users_until_they_are_in_force() {
+    let files = Files::with_user("ann");
+    let mut site = Site::new(3, "http");
+    let [open, _other, mut member] = [0, 1, 2].map(|at| spawn_member(&mut site, at, &[]));
+    retry(&member, &["user", "add", "ann:old"]);
+    let before = status(&open);
+    member.add_arg(&files.flag());
+    member.respawn();
+    assert_eq!(member.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
+    member.wait_for_log("run 'etcdctl auth apply FILE' and 'etcdctl auth enable'");
+    assert_eq!(status(&open), before);
+
+    retry(&open, &["auth", "apply", &files.path()]);
+    retry(&open, &["role", "add", "root"]);
+    retry(&open, &[ROOT, "auth", "enable"]);
+    // The member's own data is from before these changes.
+    files.write("auth.yaml", "damaged");
+    member.respawn();
+    assert_eq!(seeded_user(&mut member), "ann");
+}
+
+#[test]
+fn a_bad_file_stops_a_member_of_an_open_cluster() {
+    let files = Files::new("users: []");
+    let mut server = spawn(&[]);
+    retry(&server, &["put", "k", "v"]);
+    server.add_arg(&files.flag());
+    server.respawn();
+    assert_eq!(server.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
+    server.wait_for_log("failed to set up authentication");
+}
+
+#[test]
+fn a_bad_file_does_not_stop_an_initial_member_that_comes_late() {
+    let files = Files::with_user("ann");
+    let mut site = Site::new(3, "http");
+    let mut servers = [0, 1].map(|at| spawn_member(&mut site, at, &[&files.flag()]));
+    for server in &mut servers {
+        assert_eq!(seeded_user(server), "ann");
+    }
+    files.write("other", "\0");
+    let mut late = spawn_member(&mut site, 2, &[&files.flag()]);
+    assert_eq!(seeded_user(&mut late), "ann");
+}
+
+#[test]
+fn a_restored_cluster_is_seeded_unless_authentication_was_disabled() {
     let files = Files::with_user("ann");
     let flag = files.flag();
-    for (arg, command) in [
-        (&*flag, [ROOT, "auth", "disable"]),
-        (FAST_HASHES, ["put", "k", "v"]),
-    ] {
+    let restore = |arg: &str, command: &[&str]| {
         let mut server = spawn(&[arg]);
         server.wait_ready().unwrap();
-        retry(&server, &command);
+        retry(&server, command);
         let before = status(&server);
         let snapshot = format!("{}.db", files.path());
         retry(&server, &["snapshot", "save", &snapshot]);
@@ -213,9 +276,13 @@ fn a_restored_cluster_is_not_seeded() {
         Etcdctl::offline(own::etcdutl()).ok(&["snapshot", "restore", &snapshot, &dir]);
         server.add_arg(&flag);
         server.respawn();
-        server.wait_for_log(NOT_SEEDED);
-        assert_eq!(status(&server), before);
-    }
+        (server, before)
+    };
+    let (disabled, before) = restore(&flag, &[ROOT, "auth", "disable"]);
+    disabled.wait_for_log(DISABLED);
+    assert_eq!(status(&disabled), before);
+    let (mut open, _) = restore(FAST_HASHES, &["put", "k", "v"]);
+    assert_eq!(seeded_user(&mut open), "ann");
 }
 
 #[test]

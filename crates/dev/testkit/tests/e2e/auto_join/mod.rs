@@ -1,6 +1,7 @@
 //! `--auto-join` with real processes. The simulator covers the races, and the chart's tests cover
 //! scaling and load.
 
+mod credentials;
 mod forcing;
 mod forks;
 mod forming;

@@ -15,33 +15,6 @@ use super::{
 };
 
 #[test]
-fn a_wiped_member_returns_under_a_new_id_although_authentication_is_enabled() {
-    let mut servers = form(3, &[]);
-    let before = members(&servers[0]);
-    for command in [
-        "user add root:secret",
-        "user grant-role root root",
-        "auth enable",
-    ] {
-        eventually(command, || {
-            let output = etcdctl(&servers[0]).run(command.split(' ').chain(["--user=root:secret"]));
-            // An attempt that has timed out may have taken effect.
-            (output.code == 0 || output.err().contains("already exists")).then_some(())
-        });
-    }
-    wipe(&mut servers[0]);
-    servers[0].respawn();
-    assert_eq!(
-        retry(&servers[0], &["get", "k", "--user=root:secret"]),
-        "k\nv\n"
-    );
-    let after = retry(&servers[0], &["member", "list", "--user=root:secret"]);
-    let kept = before.iter().map(|(_, id, _)| after.contains(id.as_str()));
-    assert_eq!(kept.collect::<Vec<_>>(), [false, true, true], "{after}");
-    assert_eq!(after.matches("false").count(), 3, "{after}");
-}
-
-#[test]
 fn one_of_two_voters_returns_under_its_old_id() {
     let mut servers = form(2, &[]);
     let before = members(&servers[0]);

@@ -241,14 +241,11 @@ fn limits_report_and_reload_and_outlast_a_bad_file() {
 }
 
 #[test]
-fn a_blank_limit_is_logged_at_the_start_and_lifts_nothing_later() {
+fn a_blank_limit_lifts_nothing() {
     let rules = |keys| format!("limits:\n- prefix: a\n  max-bytes: 1MB\n  max-keys: {keys}\n");
-    let limits = Limits::new(&rules(""));
+    let limits = Limits::new(&rules("1"));
     let (server, ctl) = limits.start(&[]);
-    server.wait_for_log("a field of a prefix limit has no value");
     put_all(&ctl, &["a1"]);
-    limits.write(&rules("1"));
-    server.wait_for_log("reloaded the prefix limits");
     limits.write(&rules(""));
     server.wait_for_log("max-keys has no value");
     assert_refused(&ctl, "a2", "v", "limited to 1 key");
@@ -261,6 +258,10 @@ fn a_bad_file_stops_the_start() {
         ("limits:", "list of limits is missing"),
         ("limits: [{prefix: a, maxkeys: 1}]", "maxkeys"),
         ("limits: [{prefix: a}]", "set max-keys or max-bytes"),
+        (
+            "limits: [{prefix: a, max-bytes: 1, max-keys: }]",
+            "max-keys has no value",
+        ),
         ("limits: [{prefix: a, max-keys: 0}]", "at least 1"),
         ("limits: [{prefix: a, max-keys: -1}]", "line 1"),
         (

@@ -1,7 +1,7 @@
-//! The userinfo of a URL never reaches the server's output.
+//! Passwords, such as the userinfo of a URL, reach neither the server's output nor its pages.
 
 use testkit::ports::Port;
-use testkit::{Server, own, wait};
+use testkit::{Etcdctl, Server, own, wait, web};
 
 use super::retry;
 
@@ -46,6 +46,32 @@ fn passwords_in_own_and_peer_urls_are_not_logged() {
         server.stop();
         assert_hides_the_login(&server.log());
     }
+}
+
+#[test]
+fn no_page_shows_a_password_of_the_command_line() {
+    let client = Port::reserve();
+    let url = format!("http://{LOGIN}@127.0.0.1:{}", client.number());
+    let mut server = Server::builder(own::etcd())
+        .args(&["--log-level=debug", "--enable-console"])
+        .args(&[
+            "--discovery-password",
+            "swordfish",
+            "--discovery-user=u:swordfish",
+        ])
+        .arg(format!("--advertise-client-urls={url}"))
+        .spawn_at(client, Port::reserve());
+    server.wait_ready().unwrap();
+    for path in ["/debug/vars", "/debug/pprof/cmdline"] {
+        let page = web::get(&server.endpoint(), path).text();
+        assert_hides_the_login(&page.replace("--discovery-password", ""));
+        assert!(page.contains("--discovery-user=u:[redacted]"), "{page}");
+    }
+    let origin = server.url();
+    let request = format!(
+        "-fsS --noproxy * -H Origin:{origin} -H Content-Type:application/json -d {{}} {origin}/console/api/overview"
+    );
+    assert_hides_the_login(&Etcdctl::offline("curl").run(request.split(' ')).ok());
 }
 
 #[test]
