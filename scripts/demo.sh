@@ -67,7 +67,8 @@ start_member() {
     --listen-client-urls "$(client_url "$1")" --advertise-client-urls "$(client_url "$1")" \
     --listen-peer-urls "$(peer_url "$1")" --initial-advertise-peer-urls "$(peer_url "$1")" \
     --initial-cluster "m1=$(peer_url 1),m2=$(peer_url 2),m3=$(peer_url 3)" --initial-cluster-token "${work##*/}" \
-    --backup-url "file://$work/backups" --enable-console 2>>"m$1.log" &
+    --backup-url "file://$work/backups" --backup-encryption-recipient none \
+    --enable-console 2>>"m$1.log" &
   pid[$1]=$!
 }
 
@@ -115,6 +116,7 @@ find_leader() {
 
 form_cluster() {
   heading "Start three members, with continuous backups and the web console"
+  mkdir "$work/backups"
   for member in 1 2 3; do start_member "$member"; done
   use_members 1 2 3
   retry etcdctl endpoint health >/dev/null

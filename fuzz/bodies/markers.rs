@@ -21,14 +21,15 @@ pub fn run(input: &[u8]) -> bool {
     assert!(state.gap.is_some() && state.diverged.is_some());
     let read = || {
         Some(
-            dirs.backup_marker::<backup::write::Marker>(&RealFs)?
+            dirs.backup_marker::<backup::write::MarkerContent>(&RealFs)?
                 .history,
         )
     };
-    let history = read();
-    if let Some(marker) = history {
+    let content = read();
+    if let Some(marker) = &content {
         dirs.write_backup_marker(&RealFs, marker).unwrap();
-        assert_eq!(read(), history);
+        assert_eq!(read(), content);
     }
+    let history = content.and_then(|content| content.marker);
     state.failed_entry.is_some() || state.join.is_some() || history.is_some()
 }

@@ -52,7 +52,7 @@ resources:
   limits:
     memory: 1Gi
 
-# The users and roles of a new cluster, which then starts with authentication. An existing cluster ignores them.
+# The users and roles with which authentication begins. A cluster that already has authentication keeps its own.
 auth:
   # An existing Secret with the key auth.yaml and its password files, which is mounted at /etc/etcd/auth.
   secretName: ""
@@ -76,7 +76,9 @@ tls:
     # A cert-manager issuer, such as {name: etcd-peer-ca, kind: Issuer}, that serves only this purpose.
     issuerRef: {}
   client:
-    enabled: false
+    # auto gives a new cluster client certificates unless it has auth.secretName, and leaves a running one as it is.
+    # With false and without auth.secretName, every client has full access.
+    enabled: auto
     secretName: ""
     issuerRef: {}
     # Whether clients need a certificate from ca.crt.
@@ -85,13 +87,13 @@ tls:
     extraDnsNames: []
 
 backup:
-  # s3://BUCKET/PREFIX, or file:///backups with claimName. Empty disables backups.
+  # s3://BUCKET/PREFIX, or file:///backups with claimName. The bucket or directory must exist. Empty disables backups.
   url: ""
   # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   credentialsSecret: ""
   # An existing ReadWriteMany claim, which is mounted at /backups.
   claimName: ""
-  # The age public keys to which backups are encrypted.
+  # The age public keys to which backups are encrypted, or [none] for plaintext. A URL needs one of these.
   encryptionRecipients: []
   interval: 10s
   retention: 168h

@@ -35,6 +35,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
     let url = format!("file://{}", path("backups"));
     let file = path("restored.db");
     let member = path("member");
+    std::fs::create_dir(path("backups"))?;
     write_backup(binaries, &url, (args.backup_mib << 20) / VALUE_BYTES)?;
     let binary = binaries.ours.with_file_name("etcdutl");
     for repetition in 0..args.rounds() {
@@ -70,7 +71,8 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
 fn write_backup(binaries: &Binaries, url: &str, keys: usize) -> Result<(), Error> {
     let builder = binaries
         .builder(Side::Ours)
-        .arg(format!("--backup-url={url}"));
+        .arg(format!("--backup-url={url}"))
+        .arg("--backup-encryption-recipient=none");
     let server = builder.arg("--backup-interval=1s").start()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

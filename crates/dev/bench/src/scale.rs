@@ -275,9 +275,11 @@ impl Subject {
     /// Restarts the member with a backup store. It then begins its first full backup.
     fn enable_backups(&mut self) -> Result<Tails, Error> {
         let flag = format!("--backup-url={}", self.backup_url());
+        std::fs::create_dir_all(self.copies.path().join("backups"))?;
         let server = &mut self.cluster.servers[0];
         server.stop();
         server.add_arg(&flag);
+        server.add_arg("--backup-encryption-recipient=none");
         server.restart()?;
         Ok(None)
     }

@@ -75,6 +75,7 @@ pub(crate) fn environment(store: &Arc<Memory>, random: [u64; 3]) -> BackupEnviro
         url: "memory".to_owned(),
         store: Arc::clone(store) as _,
         settings: Settings {
+            allows_plaintext: true,
             min_bytes_between_fulls: 2000,
             piece_bytes: 200,
             hold: ms(400),

@@ -25,6 +25,8 @@ pub struct Source {
     pub url: String,
     /// `--identity`: files with private keys.
     pub identities: Vec<String>,
+    /// `--require-encryption`: whether anything that is not encrypted is an error.
+    pub requires_encryption: bool,
     /// `--history`: empty, a history's ID, or that and a branch's ID with `/` between them.
     pub history: String,
     /// The content of `identities`, which all clones share. A pipe can be read only once.
@@ -38,8 +40,6 @@ pub struct Backups<'i> {
     pub reader: Reader,
     /// All histories, or the chosen one. It is never empty.
     pub histories: Vec<History>,
-    /// Whether a restore fails if it would read anything that is not encrypted.
-    pub requires_encryption: bool,
     url: String,
     branch: Option<Id>,
     interrupt: &'i Interrupt,
@@ -63,7 +63,7 @@ impl<'i> Backups<'i> {
             .keys
             .get_or_init(|| Identities::load(&source.identities));
         let reader = Reader {
-            identities: keys.clone()?,
+            identities: (keys.clone()?).requiring_encryption(source.requires_encryption),
             store: Location::parse_url_or_path(&source.url)?.open(options),
         };
         let (chosen, branch) = parse_choice(&source.history)?;
@@ -82,7 +82,6 @@ impl<'i> Backups<'i> {
         Ok(Self {
             reader,
             histories,
-            requires_encryption: false,
             url: source.member_url(),
             branch,
             interrupt,
@@ -463,7 +462,6 @@ mod tests {
                 identities: Identities::default(),
                 store: Arc::new(store),
             },
-            requires_encryption: false,
             url: String::new(),
             branch: None,
             interrupt: &interrupt,

@@ -135,10 +135,8 @@ impl Backups<'_> {
         // The lock on the file would keep the reader out.
         drop(file);
         crate::restrictions::warn_of_restored_alarms(path);
-        if Marker::restored_from(&self.url, outcome.moment.manifest()).is_encrypted {
-            tracing::warn!(
-                "the snapshot is not encrypted, and a cluster restored from it encrypts its backups only with --backup-encryption-recipient"
-            );
+        if outcome.moment.manifest().encrypted {
+            tracing::warn!("the snapshot file is not encrypted, unlike the backup");
         }
         Ok(outcome)
     }
@@ -160,11 +158,11 @@ impl Backups<'_> {
         let interrupt = self.interrupt;
         let history = self.histories[at].id;
         let mut marker = Marker::restored_from(&self.url, moment.manifest());
-        // Going back to a moment before the encryption began does not turn it off.
-        match self.histories[at].is_encrypted(self.reader.store.as_ref()) {
-            Ok(end) => marker.is_encrypted |= end == Some(true),
-            Err(_) => marker.has_forgotten = true,
-        }
+        marker.saved_at = Some(super::ends(&self.histories[at]).1.time);
+        // Going back to a moment before the encryption began does not turn it off. If the end cannot
+        // be read now, the member reads it before it writes plaintext.
+        let end = self.histories[at].is_encrypted(self.reader.store.as_ref());
+        marker.is_encrypted |= matches!(end, Ok(Some(true)));
         options.run_with(&fs, log, other_files, interrupt, |path| {
             let file = fs
                 .open(path, OpenOptions::create())
@@ -195,7 +193,6 @@ impl Backups<'_> {
         bump: Bump,
     ) -> Result<Outcome, Error> {
         let restored = loop {
-            self.check_encryption(&moment)?;
             file.set_len(0).map_err(Error::file("truncate", path))?;
             let restore = |progress: backup::read::Progress<'_>| {
                 self.reader.restore(&moment, leases, file, progress)
@@ -225,27 +222,6 @@ impl Backups<'_> {
             restored,
             bump,
         })
-    }
-
-    /// A restore that succeeds with a key must not pass for proof that the backup is encrypted.
-    fn check_encryption(&self, moment: &Moment) -> Result<(), Error> {
-        if moment.is_encrypted() {
-            return Ok(());
-        }
-        if self.requires_encryption {
-            return Err(Error::Other(format!(
-                "all or part of the backup of revision {} is not encrypted; set --backup-encryption-recipient on all \
-                 members, and run 'etcdctl backup now'",
-                moment.revision
-            )));
-        }
-        if !self.reader.identities.is_empty() {
-            tracing::warn!(
-                revision = moment.revision,
-                "--identity was given, but all or part of this backup is not encrypted"
-            );
-        }
-        Ok(())
     }
 
     /// Returns the SHA-256 of the first `len` bytes of `file`.

@@ -9,7 +9,7 @@ use data_dir::{DataDir, Kept, Undo};
 use go_compat::Hex;
 use serde_json::{Value, json};
 
-use super::backups::{HISTORY, IDENTITY, is_json, print_json, source};
+use super::backups::{HISTORY, IDENTITY, REQUIRE_ENCRYPTION, is_json, print_json, source};
 use super::{interruptible, lock_timeout};
 use crate::Error;
 use crate::check::{Content, Inspection};
@@ -60,6 +60,7 @@ pub(super) fn command() -> Command {
     .flag(&BACKUP)
     .flag(&HISTORY)
     .flag(&IDENTITY)
+    .flag(&REQUIRE_ENCRYPTION)
     .flag(&WAL_DIR)
     .flag(&NAME)
     .flag(&PEER_URLS)

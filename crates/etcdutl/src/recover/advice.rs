@@ -392,7 +392,10 @@ fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
         }
     });
     let keys = keys.chain(backup.lacks_key().then(|| KEY_PLACEHOLDER.to_owned()));
-    let keys: String = keys.flat_map(|key| [" --identity ".into(), key]).collect();
+    let mut keys: String = keys.flat_map(|key| [" --identity ".into(), key]).collect();
+    if !source.identities.is_empty() && !source.requires_encryption {
+        keys.push_str(" --require-encryption=false");
+    }
     let url = word(&source.url, source.directory());
     let history = shell_word(&source.history);
     let time = format_time(backup.manifest.time);

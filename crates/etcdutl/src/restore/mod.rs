@@ -4,6 +4,7 @@
 //! end. An interrupt, a kill or a corrupt snapshot therefore leaves the destination as it was.
 
 mod copy;
+mod provenance;
 mod rewrite;
 
 use std::path::{Path, PathBuf};
@@ -120,6 +121,9 @@ impl Restore {
         }
         if let Some(history) = filled.backup_history {
             stage.set_backup_parent(history);
+        } else {
+            let marker = provenance::marker(fs, &self.snapshot, &stage.staged().db());
+            stage.set_backup_parent(marker);
         }
         let position = WalSnapshot {
             index: new_cluster.members.len() as u64,

@@ -122,18 +122,8 @@ fn start_listing(
 
 /// Returns whether `store` holds a history. `dir` is its directory, if it has one.
 fn has_backups(store: &dyn Store, dir: Option<&Path>) -> Result<bool, backup::Error> {
-    // The listing would create the directory on the wrong volume.
     dir.map(require_mounted).transpose()?;
-    let missing = dir.filter(|dir| !dir.exists());
-    let exists = History::exists(store)?;
-    // The first start of a new cluster looks the same, so this is no reason to object.
-    if let Some(dir) = missing.filter(|_| !exists) {
-        tracing::warn!(
-            path = %dir.display(),
-            "created the missing backup directory; unless the cluster is new, its volume is not mounted"
-        );
-    }
-    Ok(exists)
+    History::exists(store)
 }
 
 /// Returns the command that restores the latest backup as a single-member cluster, which the other

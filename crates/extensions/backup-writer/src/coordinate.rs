@@ -142,7 +142,6 @@ fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
     // memory may be outdated, so a working writer overrides it, here and below.
     if !shared.is_writer || shared.status.progress.head.is_none() {
         shared.was_encrypted |= reports().any(|report| report.was_encrypted);
-        shared.has_forgotten |= reports().any(|report| report.has_forgotten);
     }
     // Until then, the peers may be those that `--force-new-cluster` has removed.
     if shared.current_at.is_none() {
@@ -173,7 +172,6 @@ fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
             // once it has written without.
             let is_encrypted = report.status.is_encrypted || report.was_encrypted;
             shared.was_encrypted = is_encrypted;
-            shared.has_forgotten = report.has_forgotten;
             shared.yielded.take_if(|_| !is_encrypted);
             if let Some(clock) = report.clock {
                 backups.journal.clocks().align_with_peer(clock, took);
@@ -218,11 +216,7 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
         .reports
         .iter()
         .find(|r| r.is_writer && r.lineage == lineage);
-    // Any peer counts, because the writer may have restarted while the store is down.
-    let peers = poll.reports.iter().filter(|r| r.lineage == lineage);
-    if let Some(age) = peers.filter_map(|r| r.status.age_micros).min() {
-        shared.note_age(started, Duration::from_micros(age));
-    }
+    learn_age(&mut shared, poll, started, member.now());
     let other_writer = writer.filter(|_| !is_writer);
     let saved = other_writer.and_then(|writer| writer.status.progress.head);
     shared.status.is_empty &= saved.is_none();
@@ -235,6 +229,21 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
         backups.journal.saved(point);
     }
     is_settled && is_current
+}
+
+/// Adopts the age of the backups from a poll that took from `started` to `ended`. Any peer counts,
+/// because the writer may have restarted while the store is down.
+fn learn_age(shared: &mut Shared, poll: &Poll, started: Duration, ended: Duration) {
+    let lineage = shared.lineage;
+    for Report { status, .. } in poll.reports.iter().filter(|r| r.lineage == lineage) {
+        // The times are chosen so that the poll's duration cannot add up from member to member.
+        if let Some(age) = status.age_micros {
+            shared.age.note(started, Duration::from_micros(age));
+        }
+        if let Some(wait) = status.unsaved_micros {
+            shared.age.note_unsaved(ended, Duration::from_micros(wait));
+        }
+    }
 }
 
 /// Returns the members whose uploads may differ from the cluster's data.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup::Recipients;
 use backup::store::{Cancel, Detached, Location, OpenOptions, Store};
-use backup::write::{Plaintext, Settings};
+use backup::write::{Settings, UNDECIDED};
 use bootstrap::StartError;
 use config::Config;
 
@@ -35,11 +35,11 @@ impl BackupEnvironment {
             return Ok(None);
         }
         let location = Location::parse(&flags.url).map_err(failed)?;
-        let (recipients, plaintext) = match &flags.recipients[..] {
-            [only] if only == NO_RECIPIENT => (Vec::new(), Plaintext::Always),
-            [] if flags.is_recipient_set => (Vec::new(), Plaintext::ContinueOnly),
-            all => (all.to_vec(), Plaintext::UnlessEncrypted),
-        };
+        let allows_plaintext = flags.recipients == [NO_RECIPIENT];
+        let mut recipients = flags.recipients.clone();
+        if allows_plaintext {
+            recipients.clear();
+        }
         Recipients::validate(&recipients).map_err(failed)?;
         let cancelled = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&cancelled);
@@ -56,12 +56,23 @@ impl BackupEnvironment {
             store: Arc::new(Detached::new(store, cancel)),
             settings: Settings {
                 recipients,
-                plaintext,
+                allows_plaintext,
                 ..Settings::new(flags.interval, flags.retention, flags.full_interval)
             },
             seed,
             cancelled,
         }))
+    }
+
+    /// Fails unless a new cluster may start with these settings. It has no backups to continue.
+    pub fn check_new_cluster(&self) -> Result<(), StartError> {
+        if self.settings.is_undecided() {
+            return Err(StartError::Fatal {
+                message: "not starting a new cluster",
+                error: UNDECIDED.to_owned(),
+            });
+        }
+        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::write::{Plaintext, Settings};
+use backup::write::{ENCRYPTED, Settings};
 use go_compat::{GoDuration, Hex};
 use member::extension::MemberView;
 
@@ -19,38 +19,17 @@ const SHORT_RETENTION: &str = "--backup-retention is shorter than --backup-inter
 impl Shared {
     /// Returns why this member leaves the writing to others, if it does.
     pub(super) fn objection(&self, settings: &Settings) -> Option<&'static str> {
-        let is_outranked = self.does_peer_encrypt && settings.may_object();
-        let by_peer = settings.plaintext.objection_to_encrypted();
-        self.yielded.or(by_peer.filter(|_| is_outranked))
-    }
-
-    /// Records that the backup was `age` old at the time `at`.
-    pub(super) fn note_age(&mut self, at: Duration, age: Duration) {
-        if let Some(saved_at) = at.checked_sub(age) {
-            self.saved_at = self.saved_at.max(Some(saved_at));
-        } else {
-            let known = self.age_at_start.unwrap_or(Duration::MAX);
-            self.age_at_start = Some(known.min(age.saturating_sub(at)));
-        }
-    }
-
-    /// Returns the age of the newest backup that this member knows of.
-    pub(super) fn known_age(&self, now: Duration) -> Option<Duration> {
-        let since_start = self.saved_at.map(|at| now.saturating_sub(at));
-        since_start.or(self.age_at_start.map(|age| age.saturating_add(now)))
-    }
-
-    /// Returns the age of the backup, counted from the member's start if it knows of none.
-    fn age(&self, now: Duration) -> Duration {
-        self.known_age(now).unwrap_or(now)
+        let is_outranked = self.does_peer_encrypt && settings.is_undecided();
+        self.yielded.or(is_outranked.then_some(ENCRYPTED))
     }
 
     /// Returns whether the backup is older than it may be, whatever the reason.
     fn is_overdue(&self, settings: &Settings, now: Duration) -> bool {
         let interval = self
-            .known_age(now)
+            .age
+            .known(now)
             .map_or(Duration::ZERO, |_| settings.interval);
-        self.age(now) > interval.saturating_add(settings.grace)
+        self.age.reported(now) > interval.saturating_add(settings.grace)
     }
 
     /// Returns what is wrong with this member's settings.
@@ -72,7 +51,7 @@ impl Shared {
             return self.status.error.clone();
         }
         if !has_yielded && self.is_overdue(settings, now) {
-            let age = GoDuration(Duration::from_secs(self.age(now).as_secs()));
+            let age = GoDuration(Duration::from_secs(self.age.reported(now).as_secs()));
             return format!("the backup is overdue: none has completed for {age}");
         }
         if !has_yielded && let Some(peer) = member.differing_peers().first() {
@@ -95,9 +74,10 @@ pub(super) fn warn_of_settings(settings: &Settings) {
     if settings.is_retention_ignored {
         tracing::warn!(reason = SHORT_RETENTION, "ignoring the backup retention");
     }
-    if !settings.encrypts() && settings.plaintext == Plaintext::ContinueOnly {
+    if settings.is_undecided() {
         tracing::warn!(
-            "--backup-encryption-recipient is empty; this member continues an unencrypted backup history, but starts none"
+            hint = "set it to an age public key, or to 'none'",
+            "--backup-encryption-recipient is not set; this member only continues unencrypted backups that are already in its store"
         );
     }
 }
@@ -123,7 +103,7 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
             let has_error = !shared.status.error.is_empty() || shared.copy_error.is_some();
             let is_failing = shared.is_writer && has_error;
             (
-                shared.age(now),
+                shared.age.reported(now),
                 is_overdue,
                 shared.objection(settings),
                 is_failing,

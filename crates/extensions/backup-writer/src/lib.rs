@@ -5,19 +5,23 @@
 //! * `first_history` waits for unreachable members that may have started a history.
 //! * `write` drives the writer, and limits the space that its views pin.
 //! * `health` reports problems, and detects a store that hangs or trickles.
+//! * `age` tracks how old the newest backup is.
 //! * `keys` compares the members' public keys.
-//! * `marker` keeps the history across restarts.
+//! * `plaintext` finds out whether a member without a key has backups to continue.
+//! * `marker` keeps the history and the age across restarts.
 //! * `requests` serves `etcdctl backup`.
 //!
 //! Architecture invariant: nothing here proposes an entry, stops the member or makes another thread
 //! wait for the store.
 
+mod age;
 mod coordinate;
 mod environment;
 mod first_history;
 mod health;
 mod keys;
 mod marker;
+mod plaintext;
 mod requests;
 mod write;
 
@@ -26,15 +30,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use backup::Id;
 use backup::store::Store;
-use backup::write::{Clocks, Ids, Journal, Lineage, Marker, Report, Settings, Status, Watchdog};
+use backup::write::{
+    Clocks, Ids, Journal, Lineage, MarkerContent, Report, Settings, Status, Watchdog,
+};
+use backup::{Id, Time};
 use member::extension::{Condition, Extension, MarkerFile, MemberView, Peers, Storage};
 use peer_transport::BoxFuture;
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use primitives::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use self::age::Age;
 pub use self::environment::BackupEnvironment;
 
 /// A member counts as up to date for this many exchanges of reports after a linearizable read, plus
@@ -136,8 +143,8 @@ struct Backups {
     wake: Arc<Notify>,
     /// A compaction has pinned records that are not uploaded.
     is_urgent: Arc<AtomicBool>,
-    /// What this process has last written to the marker file, without the directory.
-    marker: tokio::sync::Mutex<Option<Marker>>,
+    /// Held while the marker file is written.
+    marker_writing: tokio::sync::Mutex<()>,
     /// Held while the key files are read.
     key_reading: Arc<tokio::sync::Mutex<()>>,
     shared: Mutex<Shared>,
@@ -156,14 +163,16 @@ struct Shared {
     unannounced_since: Option<Duration>,
     /// The history in the marker file.
     recorded: Option<Lineage>,
+    /// What this process has last written to that file.
+    written: Option<MarkerContent>,
     /// The history that the marker file failed to take. It is written to all the same.
     unrecordable: Option<Lineage>,
     /// The last history that is known to have been written to this member's URL.
     stored: Option<Id>,
     /// Whether the cluster's last known backup is encrypted.
     was_encrypted: bool,
-    /// Whether a damaged marker file has lost that knowledge, and no backup has been written since.
-    has_forgotten: bool,
+    /// The members of the cluster from whose snapshot file the data was restored.
+    former_members: Vec<Id>,
     /// Whether a peer that can write has recipients.
     does_peer_encrypt: bool,
     /// The last result of [`Settings::keys`].
@@ -175,7 +184,7 @@ struct Shared {
     peers_with_other_keys: Vec<u64>,
     /// Why this writer's last full copy has failed, until one has completed.
     copy_error: Option<String>,
-    /// Why the writer has refused to write, until a peer has written without encryption.
+    /// Why the writer has refused to write, until there are unencrypted backups to continue.
     yielded: Option<&'static str>,
     is_writer: bool,
     /// Whether the writing task is doing anything but waiting for its next round or its turn.
@@ -185,11 +194,7 @@ struct Shared {
     current_at: Option<Duration>,
     /// Until when other members are preferred as the writer.
     failing_until: Duration,
-    /// The newest moment that is known to be restorable.
-    saved_at: Option<Duration>,
-    /// The age of the backup when this member started, according to its peers. The member's clock
-    /// cannot express that moment.
-    age_at_start: Option<Duration>,
+    age: Age,
     wants_full: bool,
     /// The members that have reported corrupt or diverged data since this one's last full copy.
     suspects: BTreeSet<u64>,
@@ -237,10 +242,11 @@ impl Backups {
             awaited: Vec::new(),
             unannounced_since: None,
             recorded: None,
+            written: None,
             unrecordable: None,
             stored: None,
             was_encrypted: false,
-            has_forgotten: false,
+            former_members: Vec::new(),
             does_peer_encrypt: false,
             // A start must not wait for key files.
             keys: if env.settings.encrypts() {
@@ -258,8 +264,7 @@ impl Backups {
             watchdog: Watchdog::new(env.settings.stall_timeout),
             current_at: None,
             failing_until: Duration::ZERO,
-            saved_at: None,
-            age_at_start: None,
+            age: Age::default(),
             wants_full: false,
             suspects: BTreeSet::new(),
             is_closing: false,
@@ -281,7 +286,7 @@ impl Backups {
             cancelled: env.cancelled,
             wake,
             is_urgent,
-            marker: tokio::sync::Mutex::default(),
+            marker_writing: tokio::sync::Mutex::default(),
             key_reading: Arc::default(),
             shared: Mutex::new(shared),
         }
@@ -289,6 +294,10 @@ impl Backups {
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock()
+    }
+
+    fn wall_time(&self) -> Time {
+        Time::from_unix(self.member.runtime.unix_time())
     }
 
     fn report(&self) -> Report {
@@ -307,6 +316,7 @@ impl Backups {
         // Unless it has withdrawn, such a member still writes if no other can: the minority may be right.
         let is_in_doubt = condition == Condition::Degraded || self.differs_from_majority();
         let shared = self.shared();
+        let micros = |time: Duration| time.as_micros() as u64;
         let has_yielded = shared.objection(&self.settings).is_some();
         Report {
             member: member.id,
@@ -314,7 +324,6 @@ impl Backups {
             is_eligible: !condition.is_quarantined() && !member.is_stopping() && !has_yielded,
             has_yielded,
             was_encrypted: shared.was_encrypted,
-            has_forgotten: shared.has_forgotten,
             is_suspect: condition.is_quarantined() || is_in_doubt,
             is_current: shared
                 .current_at
@@ -330,7 +339,8 @@ impl Backups {
             stored: shared.stored,
             clock: self.journal.clocks().aligned_reading(),
             status: Status {
-                age_micros: shared.known_age(now).map(|age| age.as_micros() as u64),
+                age_micros: shared.age.known(now).map(micros),
+                unsaved_micros: shared.age.unsaved(now).map(micros),
                 error: shared.problem(&self.settings, member),
                 ..shared.status.clone()
             },
@@ -383,9 +393,12 @@ fn start(backups: &Arc<Backups>) {
     );
     health::warn_of_settings(&backups.settings);
     marker::load(backups);
+    let age = backups.shared().age.reported(member.now());
+    member.metrics.backup.age.set(age.as_secs_f64());
     // Replaying the log can already pin a view, which needs a first reading of the free space.
     write::limit_pins(backups);
     member.spawn(coordinate::run(Arc::clone(backups)));
     member.spawn(write::run(Arc::clone(backups)));
+    member.spawn(marker::keep_time(Arc::clone(backups)));
     member.spawn(health::watch_over(Arc::clone(backups)));
 }

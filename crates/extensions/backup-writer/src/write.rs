@@ -11,6 +11,7 @@ use member::extension::MemberView;
 use primitives::Mutex;
 
 use super::first_history::PeerWait;
+use super::plaintext::ObjectionReview;
 use super::{Backups, coordinate, marker};
 
 /// After this many consecutive failures, another member gets to try.
@@ -29,6 +30,7 @@ struct Driver {
     /// Whether the writer has worked since it last resigned.
     is_active: bool,
     peer_wait: PeerWait,
+    objection_review: ObjectionReview,
     pacer: backend::Pacer,
     next_round: Duration,
     /// The duration of the longest step of upkeep since the last round.
@@ -98,6 +100,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
         writer: Arc::new(Mutex::new(writer)),
         is_active: false,
         peer_wait: PeerWait::default(),
+        objection_review: ObjectionReview::default(),
         next_round: Duration::ZERO,
         longest_upkeep: Duration::ZERO,
         has_just_saved: false,
@@ -175,6 +178,7 @@ impl Driver {
             self.saved_request = self.round_request;
         }
         self.peer_wait.check(&self.backups).await;
+        self.objection_review.check(&self.backups).await;
         self.rest(self.backups.wake.notified()).await;
     }
 
@@ -207,13 +211,9 @@ impl Driver {
             };
         self.round_started = is_current.then_some(now);
         self.round_request = request;
-        let (was_encrypted, has_forgotten) = {
-            let shared = self.backups.shared();
-            (shared.was_encrypted, shared.has_forgotten)
-        };
+        let ancestry = self.backups.shared().ancestry();
         let round = Round {
-            was_encrypted,
-            has_forgotten,
+            ancestry,
             lineage,
             is_current,
             is_forced: is_forced && is_current,
@@ -278,6 +278,11 @@ impl Driver {
             shared.wants_full = false;
             shared.suspects.clear();
         }
+        // The member may know of no backup, and be unable to add to those in the store.
+        let now = self.member.now();
+        if let Some((_, time)) = after.head.filter(|_| shared.age.known(now).is_none()) {
+            shared.age.note(now, self.backups.wall_time().since(time));
+        }
         shared.status.progress = after;
         shared.copy_error.clone_from(&self.state.copy_error);
         // A member that has yielded still reports what it has found.
@@ -323,7 +328,6 @@ impl Driver {
                 shared.stored != Some(lineage.history) || shared.was_encrypted != encrypts;
             self.backups.note_stored(&mut shared, lineage.history);
             shared.was_encrypted = encrypts;
-            shared.has_forgotten = false;
             is_news
         };
         // A restart or a takeover right after a completed request must already know both.
@@ -337,8 +341,8 @@ impl Driver {
         self.next_warning = Duration::ZERO;
         self.has_just_saved = true;
         let mut shared = self.backups.shared();
-        shared.saved_at = shared.saved_at.max(self.round_started);
-        if self.round_started.is_some() {
+        if let Some(started) = self.round_started {
+            shared.age.note(started, Duration::ZERO);
             self.saved_request = self.round_request;
         }
         shared.flushed_request = self.round_request;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Error, Id};
+use crate::{Error, Id, Manifest};
 
 /// The start of a public key. Any other value of the flag is the path of a file with public keys.
 const PUBLIC_KEY_PREFIX: &str = "age1";
@@ -83,7 +83,10 @@ impl Recipients {
 
 /// The private keys with which pieces are decrypted.
 #[derive(Clone, Default)]
-pub struct Identities(Arc<[keys::Private]>);
+pub struct Identities {
+    keys: Arc<[keys::Private]>,
+    requires_encryption: bool,
+}
 
 impl Identities {
     /// Reads files as `age-keygen` writes them.
@@ -107,12 +110,30 @@ impl Identities {
                 return Err(invalid());
             }
         }
-        Ok(Self(all.into()))
+        Ok(Self {
+            keys: all.into(),
+            requires_encryption: false,
+        })
+    }
+
+    /// Sets whether a reader with these keys rejects what is not encrypted.
+    #[must_use]
+    pub fn requiring_encryption(mut self, is_required: bool) -> Self {
+        self.requires_encryption = is_required;
+        self
+    }
+
+    /// Fails if `manifest` is not encrypted, but has to be.
+    pub(crate) fn admit(&self, manifest: &Manifest) -> Result<(), Error> {
+        if self.requires_encryption && !manifest.encrypted {
+            return Err(Error::NotEncrypted(manifest.end.revision));
+        }
+        Ok(())
     }
 
     /// Returns whether there is no key.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.keys.is_empty()
     }
 
     #[allow(clippy::needless_pass_by_value)] // The ciphertext is freed before the next stage.
@@ -120,7 +141,7 @@ impl Identities {
         if self.is_empty() {
             return Err(Error::NeedsIdentity);
         }
-        keys::decrypt(&self.0, object, &stored).map(Bytes::from)
+        keys::decrypt(&self.keys, object, &stored).map(Bytes::from)
     }
 }
 
@@ -132,7 +153,7 @@ impl fmt::Debug for Recipients {
 
 impl fmt::Debug for Identities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} identities", self.0.len())
+        write!(f, "{} identities", self.keys.len())
     }
 }
 

@@ -38,6 +38,11 @@ pub enum Error {
     /// None of the reader's private keys decrypts the piece with this name.
     #[error("wrong key: no identity in --identity can decrypt {0}")]
     WrongIdentity(String),
+    /// The backup that ends at this revision is plaintext, which the reader rejects.
+    #[error(
+        "the backup of revision {0} is not encrypted; to read it anyway, pass --require-encryption=false"
+    )]
+    NotEncrypted(i64),
     /// The backup cannot supply the requested moment.
     #[error("{0}")]
     Target(String),

@@ -52,6 +52,12 @@ impl Settings {
             limits,
         })
     }
+
+    /// Fails if these settings suit only a cluster that exists already.
+    pub fn check_new_cluster(&self) -> Result<(), StartError> {
+        let backup = self.backup.as_ref();
+        backup.map_or(Ok(()), BackupEnvironment::check_new_cluster)
+    }
 }
 
 /// The extensions that have something to report to clients or to the server.

@@ -7,9 +7,6 @@ use go_compat::format_nanos;
 use crate::build::duration;
 use crate::{Settings, table};
 
-/// The option for which an empty value differs from none: it is what a failed command substitution
-/// or template leaves, and must not turn encryption off.
-pub(crate) const RECIPIENT: &str = table::BACKUP_ENCRYPTION_RECIPIENT.name;
 /// The shortest `--backup-interval`, in nanoseconds. Each increment costs several requests.
 const MIN_INTERVAL_NANOS: i64 = 10_000_000;
 
@@ -26,8 +23,6 @@ pub struct BackupConfig {
     pub retention: Duration,
     /// `--backup-encryption-recipient`
     pub recipients: Vec<String>,
-    /// Whether that flag is set, if only to an empty value.
-    pub is_recipient_set: bool,
 }
 
 impl BackupConfig {
@@ -40,7 +35,6 @@ impl BackupConfig {
             full_interval: duration(s.nanos(table::BACKUP_FULL_INTERVAL)),
             retention: duration(s.nanos(table::BACKUP_RETENTION)),
             recipients: recipients.filter(|value| !value.is_empty()).collect(),
-            is_recipient_set: s.is_set(RECIPIENT),
         }
     }
 }

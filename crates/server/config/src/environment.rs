@@ -50,7 +50,7 @@ pub(crate) fn apply(
         if settings.is_set(flag.name) {
             return Err(EnvironmentError::Conflict(conflict(name)));
         }
-        if value.is_empty() && flag.name != crate::backup::RECIPIENT {
+        if value.is_empty() {
             continue;
         }
         used.insert(name.clone());

@@ -153,8 +153,6 @@ fn normalize_own_options(
             (_, Json::Number(release)) if flag.name == table::ACT_AS_RELEASE.name => {
                 release.to_string().into()
             }
-            // A null would count as absent, and turn encryption off.
-            (_, Json::Null) if flag.name == crate::backup::RECIPIENT => Json::Array(Vec::new()),
             (_, Json::Null) if NEEDS_VALUE.contains(&flag.name) => {
                 let problem = format!("{key} has no value; set one, or remove the key");
                 return Err(FileError::Invalid(problem));

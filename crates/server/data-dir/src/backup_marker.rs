@@ -52,8 +52,8 @@ impl DataDir {
                 return Ok(());
             }
         }
-        // An empty file names no history, but shows that there was one, which may have been
-        // encrypted. Emptying it needs no space, even on a copy-on-write file system.
+        // An empty file names no history. Emptying it needs no space, even on a copy-on-write file
+        // system.
         let path = self.marker(Marker::BackupHistory);
         if fs.exists(&path) && files::write(fs, &path, &[]).is_ok() {
             return Ok(());

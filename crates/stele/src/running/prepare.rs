@@ -50,7 +50,7 @@ impl Prepared {
         }
         log_kind(&dirs, dirs.kind(fs.as_ref())?);
         // Reject malformed flags of extensions before a new member is bootstrapped.
-        standard_extensions::Settings::from_config(&configured)?;
+        let extensions = standard_extensions::Settings::from_config(&configured)?;
         let tls_metrics = TlsMetrics::default();
         let ports = ports::open(fs.as_ref(), &configured, local_address, &dirs, &tls_metrics)?;
         let reading = seed::read(&configured)?;
@@ -61,6 +61,9 @@ impl Prepared {
             }
             Some(reading) => seed::check(reading),
             None => {}
+        }
+        if is_founder {
+            extensions.check_new_cluster()?;
         }
         // With `--auto-join`, it is not known yet whether this process is a member.
         if !configured.auto_join {
@@ -81,6 +84,9 @@ impl Prepared {
             && arrival.as_ref().is_some_and(Arrival::forms_cluster)
         {
             seed::require(reading, &configured, &ports.dialer, abort)?;
+        }
+        if arrival.as_ref().is_some_and(Arrival::forms_cluster) {
+            extensions.check_new_cluster()?;
         }
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);

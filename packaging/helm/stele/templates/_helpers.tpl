@@ -128,8 +128,57 @@ and rejects the chart's. A release that has run with them there has an exemption
 {{ include "stele.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
+{{/* The flags of the installed members, as a JSON list. While the volumes grow, only the pods exist. */}}
+{{- define "stele.installedFlags" -}}
+{{- $name := include "stele.name" . -}}
+{{- $pod := ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template -}}
+{{- $pod = $pod | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) -}}
+{{- $flags := list -}}
+{{- range ($pod.spec).containers -}}
+{{- $flags = concat $flags (.args | default list) -}}
+{{- end -}}
+{{- toJson $flags -}}
+{{- end -}}
+
+{{/*
+Not empty if the client port has TLS. With `auto`, a running cluster stays as it is, and a new one gets client
+certificates unless it has users.
+*/}}
+{{- define "stele.clientTls" -}}
+{{- $tls := .Values.tls.client -}}
+{{- $choose := "set tls.client.enabled to true for client certificates, or to false for a port without TLS, which is open to everyone unless you set auth.secretName" -}}
+{{- $isEnabled := true -}}
+{{- if kindIs "bool" $tls.enabled -}}
+{{- $isEnabled = $tls.enabled -}}
+{{- else if not (or $tls.secretName $tls.issuerRef) -}}
+{{- $installed := include "stele.installedFlags" . | fromJsonArray -}}
+{{- $peer := .Values.tls.peer -}}
+{{- if $installed -}}
+{{- $isEnabled = has "--cert-file=/etc/etcd/server/tls.crt" $installed -}}
+{{- if and $tls.clientCertAuth $isEnabled (not (has "--client-cert-auth" $installed)) -}}
+{{- fail (print "the running members accept clients without a certificate; keep tls.client.clientCertAuth=false, or " $choose) -}}
+{{- end -}}
+{{- else if (.Values.auth).secretName -}}
+{{- /* An uninstalled release leaves its generated certificates, and its clients use them. */ -}}
+{{- $isEnabled = not (empty (lookup "v1" "Secret" .Release.Namespace (print (include "stele.name" .) "-server-ca"))) -}}
+{{- else if or .Release.IsUpgrade (not $peer.enabled) $peer.secretName $peer.issuerRef -}}
+{{- /*
+`helm template` and Argo CD take every release for a new one. They cannot upgrade one with generated peer certificates,
+but any other may be running.
+*/ -}}
+{{- fail $choose -}}
+{{- end -}}
+{{- end -}}
+{{- if $isEnabled }}true{{ end -}}
+{{- end -}}
+
+{{/* The values of `tls.client`, as JSON, with true or false in place of `auto`. */}}
+{{- define "stele.clientTlsValues" -}}
+{{ set (deepCopy .Values.tls.client) "enabled" (not (empty (include "stele.clientTls" .))) | toJson }}
+{{- end -}}
+
 {{- define "stele.peerScheme" -}}{{ ternary "https" "http" .Values.tls.peer.enabled }}{{- end -}}
-{{- define "stele.clientScheme" -}}{{ ternary "https" "http" .Values.tls.client.enabled }}{{- end -}}
+{{- define "stele.clientScheme" -}}{{ if include "stele.clientTls" . }}https{{ else }}http{{ end }}{{- end -}}
 
 {{/* The peer URL of a pod. Takes a list of the root context and the pod's name. */}}
 {{- define "stele.peerUrl" -}}
@@ -173,7 +222,7 @@ Require a certificate for this cluster's names instead. That is only as strict a
 - --peer-skip-client-san-verification
 - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
 {{- end }}
-{{- if .Values.tls.client.enabled }}
+{{- if include "stele.clientTls" . }}
 - --cert-file=/etc/etcd/server/tls.crt
 - --key-file=/etc/etcd/server/tls.key
 {{- if .Values.tls.client.clientCertAuth }}

@@ -38,7 +38,7 @@ data: {{- toYaml .data | nindent 2 }}
 {{- $members := printf "*.%s-members.%s" $name .Release.Namespace }}
 {{- $names = concat $names (list $members (printf "%s.svc" $members)) .Values.tls.client.extraDnsNames }}
 {{- $peer := dict "role" "peer" "tls" .Values.tls.peer "names" (list $pods) "ips" list }}
-{{- $server := dict "role" "server" "tls" .Values.tls.client "names" $names "ips" (list "127.0.0.1") }}
+{{- $server := dict "role" "server" "tls" (include "stele.clientTlsValues" . | fromJson) "names" $names "ips" (list "127.0.0.1") }}
 
 {{- /* Peers and clients have separate CAs, because the peer port checks no roles. */}}
 {{- range list $peer $server }}

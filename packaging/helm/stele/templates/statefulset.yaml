@@ -29,7 +29,7 @@
 {{- end }}
 {{- $shutdownDelay := include "stele.shutdownDelay" . | int }}
 {{- $secrets := list }}
-{{- range $role, $tls := dict "peer" .Values.tls.peer "server" .Values.tls.client }}
+{{- range $role, $tls := dict "peer" .Values.tls.peer "server" (include "stele.clientTlsValues" . | fromJson) }}
 {{- if $tls.enabled }}
 {{- $secret := $tls.secretName | default (printf "%s-%s" $name $role) }}
 {{- $secrets = append $secrets (dict "name" $secret "volume" (printf "%s-tls" $role) "dir" $role) }}
@@ -124,7 +124,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            {{- if .Values.tls.client.enabled }}
+            {{- if include "stele.clientTls" . }}
             # For `kubectl exec POD -- etcdctl`.
             - {name: ETCDCTL_CACERT, value: /etc/etcd/server/ca.crt}
             {{- if .Values.tls.client.clientCertAuth }}

@@ -10,7 +10,7 @@ a member may have lost its pod in a scale-down. Helm 3 cannot print the logs of 
 {{- $check := last . }}
 {{- $name := include "stele.name" $root }}
 {{- $test := $root.Values.test | default dict }}
-{{- $tls := $root.Values.tls.client }}
+{{- $tls := include "stele.clientTlsValues" $root | fromJson }}
 {{- /* The check accepts any user, even an unknown one, so the common name of a certificate suffices. */}}
 {{- $hasCertificate := and $tls.enabled $tls.clientCertAuth }}
 {{- $passwordSecret := $test.passwordSecret }}

@@ -22,6 +22,10 @@ pub(super) const IDENTITY: Flag<Vec<String>> = Flag::list(
     "Files with the age private keys of an encrypted backup",
 )
 .short('i');
+pub(super) const REQUIRE_ENCRYPTION: Flag<bool> = Flag::switch(
+    "require-encryption",
+    "Fail if any part of the backup that is read is not encrypted. With --identity, the default is true",
+);
 pub(super) const HISTORY: Flag<String> = Flag::text(
     "history",
     "",
@@ -38,17 +42,28 @@ pub(super) fn add_to(backup: Command) -> Command {
         diff::command(),
         prune::command(),
     ];
-    let all = all
-        .into_iter()
-        .map(|command| command.flag(&IDENTITY).flag(&HISTORY));
+    let all = all.into_iter().map(|command| {
+        command
+            .flag(&IDENTITY)
+            .flag(&REQUIRE_ENCRYPTION)
+            .flag(&HISTORY)
+    });
     all.fold(backup, Command::command)
 }
 
 /// Returns the source with this URL and the common flags.
 pub(super) fn source(call: &Invocation, url: &str) -> Source {
+    let identities = call.flags.get(&IDENTITY);
+    // A command that succeeds with a key would otherwise pass for proof of the encryption.
+    let requires_encryption = if call.flags.is_given(&REQUIRE_ENCRYPTION) {
+        call.flags.get(&REQUIRE_ENCRYPTION)
+    } else {
+        !identities.is_empty()
+    };
     Source {
         url: url.to_owned(),
-        identities: call.flags.get(&IDENTITY),
+        identities,
+        requires_encryption,
         history: call.flags.get(&HISTORY),
         ..Source::default()
     }

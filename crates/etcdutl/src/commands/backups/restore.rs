@@ -35,10 +35,6 @@ const ALLOW_OTHER_FILES: Flag<bool> = Flag::switch(
     "allow-other-files",
     "Accept a data directory that holds no member's data, but other files such as backups or logs",
 );
-const REQUIRE_ENCRYPTION: Flag<bool> = Flag::switch(
-    "require-encryption",
-    "Fail if any part of the backup that the restore reads is not encrypted",
-);
 
 const EXAMPLES: &str = "  # Write the state of 15 minutes ago to a snapshot file.
   etcdutl backup restore /var/backups/etcd --to-time -15m --output before.db
@@ -64,7 +60,6 @@ pub(super) fn command() -> Command {
         .flag(&OUTPUT)
         .flag(&DROP_LEASES)
         .flag(&ALLOW_OTHER_FILES)
-        .flag(&REQUIRE_ENCRYPTION)
         .exactly(1)
         .run(run)
 }
@@ -133,7 +128,6 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     };
     let outcome = interruptible(|interrupt| {
         let mut backups = Backups::open(&source, interrupt)?;
-        backups.requires_encryption = call.flags.get(&REQUIRE_ENCRYPTION);
         if is_snapshot {
             backups.restore_snapshot(target, leases, Path::new(&output))
         } else {

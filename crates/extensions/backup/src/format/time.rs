@@ -1,5 +1,7 @@
 //! Wall-clock times. They have a type of their own, so that none can be passed as a revision.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// A wall-clock time, stored as microseconds since the Unix epoch. A backup can hold any number, so
@@ -15,6 +17,11 @@ impl Time {
     /// Returns the time that is this many microseconds after the Unix epoch.
     pub fn from_micros(micros: i64) -> Self {
         Self(micros)
+    }
+
+    /// Returns the time that is this long after the Unix epoch.
+    pub fn from_unix(time: Duration) -> Self {
+        Self(i64::try_from(time.as_micros()).unwrap_or(i64::MAX))
     }
 
     /// Returns the microseconds since the Unix epoch.
@@ -36,6 +43,11 @@ impl Time {
     /// Returns the microseconds from `earlier` to this time, which can be negative.
     pub fn micros_since(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
+    }
+
+    /// Returns how long ago `earlier` was at this time, or zero if it is later.
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_micros(self.micros_since(earlier).max(0) as u64)
     }
 }
 

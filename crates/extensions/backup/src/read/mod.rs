@@ -129,6 +129,7 @@ impl Reader {
 
     /// Returns the records of a piece.
     fn load(&self, piece: PieceRef<'_>) -> Result<Vec<u8>, Error> {
+        self.identities.admit(piece.manifest)?;
         let identities = piece.manifest.encrypted.then_some(&self.identities);
         piece::open(
             &piece.object(),

@@ -91,6 +91,9 @@ impl Reader {
     /// Reads the manifests of a plan, and finds the revision and the time of its moment.
     pub fn open(&self, plan: &Plan, progress: Progress<'_>) -> Result<Moment, Error> {
         let manifests = self.manifests(&plan.steps, progress)?;
+        for manifest in &manifests {
+            self.identities.admit(manifest)?;
+        }
         if self.identities.is_empty() && manifests.iter().any(|manifest| manifest.encrypted) {
             return Err(Error::NeedsIdentity);
         }

@@ -59,11 +59,17 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Err
     }
 }
 
-fn unmounted(error: &Error, dir: &Path) -> Error {
-    Error::Store(format!(
-        "{error}; mount the backup volume, or create {} to continue without the earlier backups",
-        dir.display()
-    ))
+/// Adds the remedies to the error of a missing directory. That is the root, or `history_dir` if the
+/// member knows that the root has held it.
+fn unmounted(error: &Error, history_dir: Option<&Path>) -> Error {
+    let remedy = history_dir.map_or_else(
+        || "create that directory if it is new".to_owned(),
+        |dir| {
+            let dir = dir.display();
+            format!("create {dir} to continue without the earlier backups")
+        },
+    );
+    Error::Store(format!("{error}; mount the backup volume, or {remedy}"))
 }
 
 /// Fails if `path` is missing because a link's target is. Backups on an unmounted volume must not
@@ -87,8 +93,8 @@ fn reached_inode_reserve(total: u64, free: u64) -> Option<u64> {
 }
 
 impl Directory {
-    /// Returns the store at `root`. A writer passes its `data_dir`, and creates `root` on first use
-    /// unless it [expects a history](Store::expect_history) there.
+    /// Returns the store at `root`. A writer passes its `data_dir`. It never creates `root`, because
+    /// a missing directory is what an unmounted volume looks like.
     pub fn new(fs: Arc<dyn Fs>, root: &Path, data_dir: Option<&Path>) -> Self {
         Self {
             fs,
@@ -111,23 +117,19 @@ impl Directory {
     /// Fails if the root's volume seems to be unmounted.
     fn require_root(&self) -> Result<(), Error> {
         let known = *self.volume.lock();
-        if self.data_dir.is_some() && known.history.is_none() && known.root.is_none() {
-            disk::create_dir_durably(self.fs.as_ref(), &self.root, DIR_MODE)
-                .map_err(failed("mkdir", &self.root))?;
-        }
         let history_dir = known.history.map(|id| self.root.join(id.to_string()));
         let root = match self.fs.id(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.data_dir.is_some() => {
                 self.volume.lock().was_missing = true;
-                let needed = history_dir.as_ref().unwrap_or(&self.root);
-                return Err(unmounted(&failed("stat", &self.root)(error), needed));
+                let error = failed("stat", &self.root)(error);
+                return Err(unmounted(&error, history_dir.as_deref()));
             }
             root => root.map_err(failed("stat", &self.root))?,
         };
         let is_same = known.root == Some(root) && !known.was_missing;
         if let Some(dir) = history_dir.filter(|_| !is_same) {
             let found = self.fs.id(&dir);
-            found.map_err(|error| unmounted(&failed("stat", &dir)(error), &dir))?;
+            found.map_err(|error| unmounted(&failed("stat", &dir)(error), Some(&dir)))?;
         }
         let mut volume = self.volume.lock();
         volume.root = Some(root);

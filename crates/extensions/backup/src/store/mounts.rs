@@ -1,7 +1,7 @@
 //! Mount check for a member that has no record of its backups.
 //!
-//! The directory of an unmounted volume is missing or empty, exactly like that of a new cluster.
-//! Only `/etc/fstab` shows the difference.
+//! If the store is the mount point itself, it is empty while the volume is not mounted, exactly
+//! like that of a new cluster. Only `/etc/fstab` shows the difference.
 
 use std::path::{Path, PathBuf};
 

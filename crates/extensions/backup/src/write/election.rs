@@ -13,12 +13,10 @@ pub struct Report {
     pub member: u64,
     /// Whether its data is intact, it has not yielded and it is not shutting down.
     pub is_eligible: bool,
-    /// Whether it does not write because that would drop encryption. Its error says so.
+    /// Whether it does not write because it must not write plaintext. Its error says so.
     pub has_yielded: bool,
     /// Whether the last backup that it knows of is encrypted, in any history and at any URL.
     pub was_encrypted: bool,
-    /// Whether a damaged marker file has lost that knowledge, and no backup has been written since.
-    pub has_forgotten: bool,
     /// Whether its data is corrupt, or differs from that of most voters.
     pub is_suspect: bool,
     /// Whether a quorum has recently confirmed that it is up to date.
@@ -71,6 +69,8 @@ pub struct Status {
     pub is_empty: bool,
     /// Microseconds since the newest moment that is known to be restorable.
     pub age_micros: Option<u64>,
+    /// If there is no such moment: for how many microseconds the cluster has lacked a backup.
+    pub unsaved_micros: Option<u64>,
     /// The number of failed steps.
     pub failures: u64,
     /// What is wrong with the backups, such as the error of the last step; empty if nothing is.

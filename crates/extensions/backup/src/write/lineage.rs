@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, Id, Manifest};
+use crate::{Digest, Id, Manifest, Time};
 
 /// The identity of a history. Of two that members hold, the greater one replaces the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -52,7 +52,22 @@ pub fn url_id(url: &str) -> Id {
     Id::of(&[url.trim_end_matches('/').as_bytes()])
 }
 
-/// What a member stores about its history, in a [`data_dir::BackupMarker`].
+/// The content of a [`data_dir::BackupMarker`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkerContent {
+    /// The history. Data from a snapshot file has none at first.
+    #[serde(flatten)]
+    pub marker: Option<Marker>,
+    /// The members of the cluster from whose snapshot file the data was restored, including the
+    /// removed ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_members: Vec<Id>,
+    /// The time from which the age counts while no backup is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsaved_since: Option<Time>,
+}
+
+/// What a member stores about its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     /// The history.
@@ -62,9 +77,9 @@ pub struct Marker {
     /// Whether the backups were encrypted when the member last knew.
     #[serde(default)]
     pub is_encrypted: bool,
-    /// Whether a damaged file has lost that knowledge, and no backup has been written since.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_forgotten: bool,
+    /// The newest moment that the member knew to be restorable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_at: Option<Time>,
 }
 
 impl Marker {
@@ -81,7 +96,7 @@ impl Marker {
             lineage,
             stored: Some((url_id(url), manifest.history)),
             is_encrypted: manifest.encrypted,
-            has_forgotten: false,
+            saved_at: Some(manifest.time),
         }
     }
 }

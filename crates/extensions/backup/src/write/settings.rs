@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::Plaintext;
 use crate::{Error, Id, Recipients};
 
 /// When and how a member writes backups.
@@ -18,8 +17,8 @@ pub struct Settings {
     pub full_interval: Duration,
     /// `--backup-encryption-recipient`: public keys, or files that contain them.
     pub recipients: Vec<String>,
-    /// What applies without `recipients`.
-    pub plaintext: Plaintext,
+    /// Whether that flag is `none`.
+    pub allows_plaintext: bool,
     /// Increments cause a full copy once they exceed both the last one and this many bytes.
     pub min_bytes_between_fulls: u64,
     /// A piece ends after this many uncompressed bytes.
@@ -59,7 +58,7 @@ impl Settings {
             is_retention_ignored,
             full_interval: full_interval.min(limit),
             recipients: Vec::new(),
-            plaintext: Plaintext::UnlessEncrypted,
+            allows_plaintext: false,
             min_bytes_between_fulls: 64 << 20,
             piece_bytes: 4 << 20,
             audit_interval: interval
@@ -84,11 +83,11 @@ impl Settings {
     /// too. Returns `None` if the flag has no value.
     pub fn keys(&self) -> Result<Option<Id>, Error> {
         let id = Recipients::load(&self.recipients)?.id();
-        Ok(id.or((self.plaintext == Plaintext::Always).then_some(Id(0))))
+        Ok(id.or(self.allows_plaintext.then_some(Id(0))))
     }
 
-    /// Returns whether the state of the existing backups can keep this member from writing.
-    pub fn may_object(&self) -> bool {
-        !self.encrypts() && self.plaintext != Plaintext::Always
+    /// Returns whether `--backup-encryption-recipient` has neither a key nor the value `none`.
+    pub fn is_undecided(&self) -> bool {
+        !self.encrypts() && !self.allows_plaintext
     }
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use backend::{Bucket, Position, SnapshotImage, View};
 use backup::read::{Leases, Moment, Reader};
 use backup::store::{Memory, Store};
-use backup::write::{Clocks, Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts};
+use backup::write::{
+    Ancestry, Clocks, Ids, Journal, Lineage, Outcome, Round, Settings, Writer, WriterParts,
+};
 use backup::{Error, History, Identities, Target, Time};
 use disk::{Fs as _, OpenOptions, RealFs};
 use primitives::Rng;
@@ -105,7 +107,8 @@ fn writer(
 
 impl Rig {
     /// Creates a member. All rigs claim the same history; `name` makes their uploads differ.
-    pub fn new(name: &str, store: Arc<dyn Store>, settings: Settings) -> Self {
+    pub fn new(name: &str, store: Arc<dyn Store>, mut settings: Settings) -> Self {
+        settings.allows_plaintext = true;
         let dir = tempfile::tempdir().unwrap();
         let mut config = backend::Config::new(dir.path().join("db"));
         config.bbolt.no_sync = true;
@@ -289,8 +292,7 @@ impl Rig {
             is_forced: false,
             wants_full,
             suspects: self.suspects.clone(),
-            was_encrypted: false,
-            has_forgotten: false,
+            ancestry: Ancestry::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use crate::rig::{Rig, SECOND, restore, settings};
 fn a_power_failure_at_any_point_keeps_what_was_saved() {
     let root = tempfile::tempdir().unwrap();
     let images = tempfile::tempdir().unwrap();
+    std::fs::create_dir(root.path().join("backups")).unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let store = Directory::new(
         Arc::new(fs.clone()),
@@ -63,6 +64,7 @@ fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("backups");
+    fs.create_dir_all(&dir, 0o700).unwrap();
     let store = Directory::new(Arc::new(fs.clone()), &dir, Some(root.path()));
     let mut rig = Rig::new("a", Arc::new(store), settings());
     fs.set_free_space(100 << 20);
@@ -79,6 +81,7 @@ fn backups_leave_room_on_the_members_own_disk_and_notice_a_vanished_volume() {
 fn an_empty_mount_point_is_not_taken_for_an_emptied_store() {
     let home = tempfile::tempdir().unwrap();
     let root = home.path().join("mnt");
+    std::fs::create_dir(&root).unwrap();
     let history = backup::Id(7);
     let open = || Directory::new(Arc::new(RealFs), &root, Some(&home.path().join("data")));
     let store = open();
@@ -110,6 +113,7 @@ fn an_empty_mount_point_is_not_taken_for_an_emptied_store() {
 fn a_directory_that_reappears_without_its_history_is_rejected() {
     let home = tempfile::tempdir().unwrap();
     let root = home.path().join("mnt");
+    std::fs::create_dir(&root).unwrap();
     let history = backup::Id(7);
     let store = Directory::new(Arc::new(RealFs), &root, Some(&home.path().join("data")));
     let piece = format!("{history}/piece");
@@ -134,6 +138,7 @@ fn the_reserve_covers_a_copy_of_the_database_and_the_disk_of_the_wal() {
     let root = tempfile::tempdir().unwrap();
     let fs = RecordingFs::new(root.path()).unwrap();
     let dir = root.path().join("backups");
+    fs.create_dir_all(&dir, 0o700).unwrap();
     let has_room = |data_dir: &str, wal_dir, free| {
         fs.set_free_space(free);
         let store = Directory::new(

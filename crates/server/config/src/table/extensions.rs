@@ -76,7 +76,7 @@ flags![
         "backup-encryption-recipient",
         Kind::TextList,
         "",
-        "Comma-separated age public keys, or files that list them, to which backups are encrypted. 'none' turns encryption off.",
+        "Comma-separated age public keys, or files that list them, to which backups are encrypted, or 'none' for plaintext. --backup-url needs one of these.",
     ),
     BACKUP_FULL_INTERVAL = extension(
         "backup-full-interval",
@@ -100,7 +100,7 @@ flags![
         "backup-url",
         Kind::Text,
         "",
-        "Where to write continuous backups: /path, file:///path or s3://bucket/prefix. Empty disables them.",
+        "Where to write continuous backups: /path, file:///path or s3://bucket/prefix. The directory or bucket must exist. Empty disables them.",
     ),
     ENABLE_CONSOLE = extension(
         "enable-console",

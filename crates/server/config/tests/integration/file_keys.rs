@@ -211,10 +211,9 @@ fn a_release_needs_no_quotes() {
 }
 
 #[test]
-fn recipients_are_a_list_or_a_string_and_count_as_set_if_blank() {
+fn recipients_are_a_list_or_a_string() {
     for (text, expected) in [("[a, b]", "a b"), ("a,b", "a b"), ("", "")] {
         let (config, _) = load(&format!("backup-encryption-recipient: {text}")).unwrap();
         assert_eq!(config.backup.recipients.join(" "), expected);
-        assert!(config.backup.is_recipient_set);
     }
 }

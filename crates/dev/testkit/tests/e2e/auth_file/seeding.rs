@@ -291,7 +291,13 @@ fn the_first_backup_holds_the_complete_setup() {
     let store = tempfile::tempdir().unwrap();
     let url = format!("file://{}", store.path().display());
     // Slower hashes give a backup the time to begin during the setup.
-    let mut server = spawn(&[&files.flag(), "--backup-url", &url, "--bcrypt-cost=12"]);
+    let mut server = spawn(&[
+        &files.flag(),
+        "--backup-url",
+        &url,
+        crate::backups::PLAINTEXT,
+        "--bcrypt-cost=12",
+    ]);
     server.wait_ready().unwrap();
     retry(&server, &[ROOT, "backup", "now"]);
     retry(&server, &[ROOT, "put", "k", "v"]);

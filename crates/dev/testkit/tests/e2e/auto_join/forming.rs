@@ -9,6 +9,7 @@ use super::{
     Site, WAITING, assert_alive_and_unready, eventually, form, has_key, log_line, members, retry,
     wipe,
 };
+use crate::backups::PLAINTEXT;
 
 #[test]
 fn a_cluster_forms_only_with_all_members_and_gets_new_ids_each_time() {
@@ -68,9 +69,14 @@ fn two_wiped_members_wait_beside_the_survivor_until_it_is_recovered() {
 fn backups_prevent_an_empty_cluster_and_the_logged_command_restores_them() {
     let store = tempfile::tempdir().unwrap();
     let url = format!("--backup-url=file://{}/it's here", store.path().display());
-    let mut servers = form(3, &[&url]);
+    std::fs::create_dir(store.path().join("it's here")).unwrap();
+    let mut servers = form(3, &[&url, PLAINTEXT]);
     retry(&servers[0], &["backup", "now"]);
-    servers.iter_mut().for_each(wipe);
+    for server in &mut servers {
+        wipe(server);
+        // Without a choice of encryption, they may still restore, join, and continue the backups.
+        server.remove_arg(PLAINTEXT);
+    }
     servers.iter_mut().for_each(Server::respawn);
     let parts = [
         "because backups exist",
@@ -91,6 +97,9 @@ fn backups_prevent_an_empty_cluster_and_the_logged_command_restores_them() {
         .status();
     assert!(status.unwrap().success());
     servers.iter().for_each(has_key);
+    retry(&servers[0], &["backup", "now"]);
+    servers[0].kill();
+    retry(&servers[1], &["backup", "now"]);
 }
 
 /// etcd's `etcdutl` writes in place, and in this order.
@@ -135,9 +144,10 @@ fn an_unreadable_backup_store_prevents_forming_and_an_unused_one_does_not() {
     let file = store.path().join("file");
     std::fs::write(&file, "").unwrap();
     let url = format!("--backup-url=file://{}/backups", file.display());
-    let server = Site::new(1, "http").spawn(0, &[&url]);
+    let server = Site::new(1, "http").spawn(0, &[&url, PLAINTEXT]);
     log_line(&server, &[WAITING, "cannot read its backup store"]);
-    std::fs::remove_file(file).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir_all(file.join("backups")).unwrap();
     retry(&server, &["put", "k", "v"]);
 }
 
@@ -222,7 +232,7 @@ fn a_name_can_be_corrected_until_a_member_has_run_in_the_directory() {
 }
 
 #[test]
-fn an_unmounted_backup_volume_prevents_forming_and_a_missing_directory_does_not() {
+fn an_unmounted_backup_volume_prevents_forming_even_if_the_directory_exists() {
     let volume = testkit::need!(testkit::inject::tmpfs::Tmpfs::mount(16));
     let root = volume.path().display();
     let fstab = volume.path().join("fstab");
@@ -230,6 +240,7 @@ fn an_unmounted_backup_volume_prevents_forming_and_a_missing_directory_does_not(
         "a / ext4 rw\nb {root}/ tmpfs rw\n#c {root}/nfs nfs rw\nd {root}/nfs nfs rw,noauto\ne {root}/n nfs rw\n"
     );
     std::fs::write(&fstab, format!("{harmless}f {root}/nfs nfs rw\n")).unwrap();
+    std::fs::create_dir_all(volume.path().join("nfs/etcd/prod")).unwrap();
     let script = r#"mount --bind "$0" /etc/fstab && exec "$@""#;
     let server = Server::builder(own::etcd())
         .wrapper(&[
@@ -242,10 +253,21 @@ fn an_unmounted_backup_volume_prevents_forming_and_a_missing_directory_does_not(
         ])
         .arg("--auto-join")
         .arg(format!("--backup-url=file://{root}/nfs/etcd/prod"))
+        .arg(PLAINTEXT)
         .spawn();
     log_line(&server, &[WAITING, "/nfs is not mounted"]);
-    assert!(!volume.path().join("nfs").exists());
     std::fs::write(&fstab, harmless).unwrap();
     retry(&server, &["put", "k", "v"]);
-    log_line(&server, &["created the missing backup directory"]);
+}
+
+#[test]
+fn a_missing_backup_directory_prevents_forming_until_the_operator_creates_it() {
+    let volume = tempfile::tempdir().unwrap();
+    let dir = volume.path().join("prod");
+    let url = format!("--backup-url=file://{}", dir.display());
+    let server = Site::new(1, "http").spawn(0, &[&url, PLAINTEXT]);
+    log_line(&server, &[WAITING, "mount the backup volume, or create"]);
+    assert!(!dir.exists() && !server.data_dir().join("member/wal").exists());
+    std::fs::create_dir(&dir).unwrap();
+    retry(&server, &["backup", "now"]);
 }

@@ -206,7 +206,6 @@ fn root_can_run_the_logged_restore_for_another_user() {
     testkit::need!(testkit::root::require());
     // `TMPDIR` may be closed to other users, or mounted without the right to execute.
     let scratch = Backup::directory_in(tempfile::tempdir_in("/tmp").unwrap());
-    fs::create_dir(scratch.path("backups")).unwrap();
     if chown(scratch.path("backups"), Some(NOBODY), None).is_err() {
         return skip::report(&Skip::new("needs root"));
     }
@@ -223,6 +222,7 @@ fn root_can_run_the_logged_restore_for_another_user() {
         ];
         Server::builder(scratch.path("etcd"))
             .arg(format!("--backup-url={}", scratch.url))
+            .arg(super::PLAINTEXT)
             .wrapper(&user)
             .data_dir(scratch.path(dir))
     };
@@ -267,6 +267,7 @@ fn backups_that_root_writes_belong_to_the_user_of_the_data_directory() {
     if chown(backup.path("data"), Some(NOBODY), Some(NOBODY)).is_err() {
         return skip::report(&Skip::new("needs root"));
     }
+    chown(backup.path("backups"), Some(NOBODY), Some(NOBODY)).unwrap();
     let mut server = with_key(backup.member().data_dir(backup.path("data")));
     back_up(&server, &[]);
     server.stop();

@@ -1,5 +1,6 @@
 //! Continuous backups and recovery, with real binaries and real stores.
 
+mod age;
 mod altered_stores;
 mod bad_files;
 mod directories;
@@ -24,6 +25,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testkit::{Builder, Etcdctl, Output, Server, own, scrape, wait};
 
+/// The flag that asks for unencrypted backups. A later value of the flag overrides it.
+pub const PLAINTEXT: &str = "--backup-encryption-recipient=none";
+
 /// A backup URL, with the variables that it needs and a scratch directory.
 pub struct Backup {
     url: String,
@@ -38,6 +42,7 @@ impl Backup {
 
     fn directory_in(home: TempDir) -> Self {
         let url = format!("file://{}/backups", home.path().display());
+        std::fs::create_dir(home.path().join("backups")).unwrap();
         Self {
             url,
             env: Vec::new(),
@@ -50,7 +55,7 @@ impl Backup {
         Self {
             url,
             env,
-            ..Self::directory()
+            home: TempDir::new().unwrap(),
         }
     }
 
@@ -58,19 +63,29 @@ impl Backup {
         self.home.path().join(name)
     }
 
-    pub fn flags(&self) -> [String; 2] {
+    /// Returns the flags for unencrypted backups.
+    pub fn flags(&self) -> [String; 3] {
+        let [url, interval] = self.undecided_flags();
+        [url, interval, PLAINTEXT.to_owned()]
+    }
+
+    /// Returns the flags without a choice of encryption.
+    pub fn undecided_flags(&self) -> [String; 2] {
         [
             format!("--backup-url={}", self.url),
             "--backup-interval=200ms".to_owned(),
         ]
     }
 
-    /// Returns a single member that writes here.
+    /// Returns a single member that writes here, by default without encryption.
     fn member(&self) -> Builder {
-        let builder = self
-            .flags()
-            .into_iter()
-            .fold(Server::builder(own::etcd()), Builder::arg);
+        self.undecided_member().arg(PLAINTEXT)
+    }
+
+    /// Returns a single member with this URL, but without a choice of encryption.
+    fn undecided_member(&self) -> Builder {
+        let flags = self.undecided_flags().into_iter();
+        let builder = flags.fold(Server::builder(own::etcd()), Builder::arg);
         self.env
             .iter()
             .fold(builder, |builder, (name, value)| builder.env(name, value))

@@ -16,7 +16,7 @@ const KEY: &str = include_str!("../../backup-format-1/test.key");
 /// A public key whose private key nobody has.
 const RETIRED: &str =
     "--backup-encryption-recipient=age16tvvc4thr6tp67c5kly98s3pxztejz0dsef0n774xqtgavgzfswq22jtzw";
-const CHECK: [&str; 3] = ["--identity=key", "--require-encryption", "--output=test.db"];
+const CHECK: [&str; 2] = ["--identity=key", "--output=test.db"];
 
 fn store_with_key() -> Backup {
     let backup = Backup::directory();
@@ -55,14 +55,37 @@ fn a_restore_names_the_later_changes_that_have_no_revision() {
 }
 
 #[test]
-fn the_check_of_encryption_fails_on_plaintext() {
+fn every_command_with_an_identity_rejects_plaintext_unless_told_otherwise() {
     let backup = store_with_key();
     let mut server = backup.member().start().unwrap();
     back_up(&server, &[]);
-    backup.fails("restore", &CHECK, "is not encrypted");
-    assert!(!backup.path("test.db").exists());
-    let lenient = backup.run("restore", &["--identity=key", "--output=test.db"]);
-    assert!(lenient.code == 0 && lenient.err().contains("is not encrypted"));
+    ctl(&server).ok(&["put", "k", "v"]);
+    back_up(&server, &[]);
+    let url = backup.url.as_str();
+    for (command, result) in [
+        (
+            &["backup", "restore", url, "--output=test.db"][..],
+            "test.db",
+        ),
+        (&["backup", "restore", url, "--data-dir=a"], "a/member/wal"),
+        (
+            &["recover", "b", "--backup", url, "--apply"],
+            "b/member/wal",
+        ),
+        (&["backup", "verify", url], ""),
+        (&["backup", "history", url, "k"], ""),
+        (&["backup", "diff", url, "--from=1"], ""),
+    ] {
+        let strict = [command, &["--identity=key"]].concat();
+        let rejected = backup.etcdutl().run(&strict);
+        let error = rejected.err();
+        let (_, remedy) = error.split_once("anyway, pass ").expect(&error);
+        assert!(rejected.code != 0 && error.contains("is not encrypted"));
+        assert!(result.is_empty() || !backup.path(result).exists());
+        let remedy = remedy.split_whitespace().next().unwrap();
+        backup.etcdutl().ok(&[&strict[..], &[remedy]].concat());
+        assert!(backup.path(result).exists(), "{command:?}");
+    }
 
     server.add_arg(RECIPIENT);
     server.restart().unwrap();
@@ -106,7 +129,7 @@ fn a_new_key_alone_restores_the_last_revision_even_from_a_pipe() {
 #[test]
 fn members_report_a_peer_that_has_missed_a_change_of_keys() {
     let backup = store_with_key();
-    let [url, interval] = backup.flags();
+    let [url, interval] = backup.undecided_flags();
     let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[&url, &interval, RECIPIENT]);
     back_up(&cluster.servers[0], &[]);
     let file = backup.path("recipients");
@@ -140,7 +163,6 @@ fn members_report_a_peer_that_has_missed_a_change_of_keys() {
 fn the_status_tells_an_empty_store_from_an_unreadable_one() {
     for (flag, expected) in [
         ("--backup-encryption-recipient=missing.pub", "none"),
-        ("--backup-encryption-recipient=", "none"),
         ("--backup-url=file:///dev/null/backups", "unknown"),
     ] {
         let backup = Backup::directory();

@@ -1,17 +1,16 @@
-//! Backups that were encrypted continue in plaintext only if the operator says so, whatever the
-//! member has lost.
+//! Backups are plaintext only if the operator says so, or if they already are, whatever the member
+//! has lost.
 
 use std::fs;
 use std::path::PathBuf;
 
-use testkit::{Cluster, Server, own};
+use testkit::{Cluster, Server, files, own, wait};
 
 use super::unsafe_states::{RECIPIENT, assert_no_backup, wait_for_problem};
-use super::{Backup, IDENTITY, back_up, ctl};
+use super::{Backup, IDENTITY, PLAINTEXT, back_up, ctl};
 
-const NONE: &str = "--backup-encryption-recipient=none";
 const ENCRYPTED: &str = "the backups are encrypted";
-const FORGOTTEN: &str = "no longer says whether the backups were encrypted";
+const UNDECIDED: &str = "needs --backup-encryption-recipient";
 
 fn marker(server: &Server) -> PathBuf {
     server.data_dir().join("member/backup-history")
@@ -22,15 +21,8 @@ fn zero(path: &std::path::Path) {
     fs::write(path, vec![0; length]).unwrap();
 }
 
-/// Returns an empty store whose directory exists.
-fn empty_store() -> Backup {
-    let backup = Backup::directory();
-    fs::create_dir(backup.path("backups")).unwrap();
-    backup
-}
-
 fn restart(server: &mut Server, backup: &Backup, flags: &[&str]) {
-    let usual = backup.flags();
+    let usual = backup.undecided_flags();
     server.set_args(&[&usual.each_ref().map(String::as_str), flags].concat());
     server.restart().unwrap();
 }
@@ -45,6 +37,100 @@ fn assert_refuses(server: &Server, backup: &Backup, reason: &str) {
     assert_eq!(backup.files(""), before);
 }
 
+/// Saves a snapshot, stops the member, and restores the file as a cluster with other IDs.
+fn restore_snapshot(server: &mut Server, scratch: &Backup) -> PathBuf {
+    let file = scratch.path("saved.db").display().to_string();
+    ctl(server).ok(&["snapshot", "save", &file, "--command-timeout=30s"]);
+    server.stop();
+    let restore = ["snapshot", "restore", &file, "--data-dir=restored"];
+    let token = ["--initial-cluster-token=restored"];
+    let args = [&restore[..], &token, &IDENTITY].concat();
+    scratch.etcdutl().ok(&args);
+    scratch.path("restored")
+}
+
+#[test]
+fn a_new_cluster_starts_only_with_a_key_or_none() {
+    let backup = Backup::directory();
+    let assert_stops = |flags: &[&str]| {
+        let mut server = backup.undecided_member().args(flags).spawn();
+        assert!(!server.wait_exit(wait::TIMEOUT).unwrap().success());
+        let log = server.log();
+        assert!(log.contains(UNDECIDED) && log.contains("'none'"), "{log}");
+        assert!(!server.data_dir().join("member/wal").exists());
+        server
+    };
+    assert_stops(&["--backup-encryption-recipient="]);
+    let mut server = assert_stops(&["--auto-join"]);
+    // A supervisor's restart fares no better.
+    server.respawn();
+    assert!(!server.wait_exit(wait::TIMEOUT).unwrap().success());
+    assert!(backup.files("").is_empty());
+
+    server.add_arg(PLAINTEXT);
+    server.restart().unwrap();
+    assert_eq!(back_up(&server, &[])["encrypted"], false);
+    server.stop();
+    // These backups are not its own, although it would have the same IDs.
+    assert_stops(&[]);
+}
+
+#[test]
+fn plain_backups_continue_only_in_the_store_that_has_them() {
+    let own_store = Backup::directory();
+    let foreign = Backup::directory();
+    let moved = Backup::directory();
+    let stranger = foreign.member().arg("--initial-cluster-token=other");
+    back_up(&stranger.start().unwrap(), &[]);
+    let mut server = own_store.member().start().unwrap();
+    let history = back_up(&server, &[])["history"].clone();
+    restart(&mut server, &own_store, &[]);
+    ctl(&server).ok(&["put", "k", "v", "--command-timeout=30s"]);
+    assert_eq!(back_up(&server, &[])["history"], history);
+
+    for store in [&foreign, &moved] {
+        restart(&mut server, store, &[]);
+        assert_refuses(&server, store, UNDECIDED);
+    }
+    // The member notices them without a restart.
+    files::copy_dir(&own_store.path("backups"), &own_store.path("copy"));
+    fs::rename(own_store.path("copy"), moved.path("backups")).unwrap();
+    assert_eq!(back_up(&server, &[])["history"], history);
+}
+
+#[test]
+fn a_restored_cluster_continues_the_plain_backups_of_its_origin() {
+    let backup = Backup::directory();
+    let mut server = backup.member().start().unwrap();
+    back_up(&server, &[]);
+    let from_snapshot = restore_snapshot(&mut server, &backup);
+    let flags = [&IDENTITY[..], &["--data-dir=from-backup"]].concat();
+    backup.run("restore", &flags).ok();
+    let elsewhere = Backup::directory();
+    for dir in [from_snapshot, backup.path("from-backup")] {
+        let mut server = elsewhere.undecided_member().data_dir(dir).start().unwrap();
+        assert_refuses(&server, &elsewhere, UNDECIDED);
+        restart(&mut server, &backup, &[]);
+        assert_eq!(back_up(&server, &[])["encrypted"], false);
+    }
+}
+
+#[test]
+fn a_restored_snapshot_does_not_go_into_the_plain_store_of_another_cluster() {
+    let encrypted = Backup::directory();
+    let foreign = Backup::directory();
+    // The restored cluster even has this one's IDs.
+    let stranger = foreign.member().arg("--initial-cluster-token=restored");
+    back_up(&stranger.start().unwrap(), &[]);
+    let mut server = encrypted.member().arg(RECIPIENT).start().unwrap();
+    back_up(&server, &[]);
+    let dir = restore_snapshot(&mut server, &encrypted);
+    let mut restored = foreign.undecided_member().data_dir(dir).start().unwrap();
+    assert_refuses(&restored, &foreign, UNDECIDED);
+    restart(&mut restored, &encrypted, &[]);
+    assert_refuses(&restored, &encrypted, ENCRYPTED);
+}
+
 #[test]
 fn a_member_that_has_lost_its_marker_finds_the_encryption_in_the_store() {
     let backup = Backup::directory();
@@ -57,10 +143,13 @@ fn a_member_that_has_lost_its_marker_finds_the_encryption_in_the_store() {
         assert_refuses(&server, &backup, ENCRYPTED);
     }
     // So does one with other IDs and no past, as after a restore from a snapshot.
-    let other = backup.member().arg("--initial-cluster-token=other");
-    assert_refuses(&other.start().unwrap(), &backup, ENCRYPTED);
+    let other = Server::builder(own::etcd()).arg("--initial-cluster-token=other");
+    let mut other = other.start().unwrap();
+    restart(&mut other, &backup, &[]);
+    assert_refuses(&other, &backup, ENCRYPTED);
+    other.stop();
 
-    restart(&mut server, &backup, &[NONE]);
+    restart(&mut server, &backup, &[PLAINTEXT]);
     assert_eq!(back_up(&server, &[])["encrypted"], false);
     // The decision outlasts the flag and the history, although the old history is still there.
     restart(&mut server, &backup, &["--force-new-cluster"]);
@@ -70,7 +159,7 @@ fn a_member_that_has_lost_its_marker_finds_the_encryption_in_the_store() {
 #[test]
 fn a_damaged_marker_stops_backups_unless_the_store_shows_that_they_were_plaintext() {
     let old = Backup::directory();
-    let new = empty_store();
+    let new = Backup::directory();
     let mut server = old.member().arg(RECIPIENT).start().unwrap();
     back_up(&server, &[]);
     server.stop();
@@ -78,9 +167,9 @@ fn a_damaged_marker_stops_backups_unless_the_store_shows_that_they_were_plaintex
     // The first start replaces the damaged file.
     for flags in [&["--force-new-cluster"][..], &[]] {
         restart(&mut server, &new, flags);
-        assert_refuses(&server, &new, FORGOTTEN);
+        assert_refuses(&server, &new, UNDECIDED);
     }
-    restart(&mut server, &new, &[NONE]);
+    restart(&mut server, &new, &[PLAINTEXT]);
     back_up(&server, &[]);
     server.stop();
     zero(&marker(&server));
@@ -91,17 +180,22 @@ fn a_damaged_marker_stops_backups_unless_the_store_shows_that_they_were_plaintex
 #[test]
 fn a_new_writer_does_not_resume_an_older_plaintext_end() {
     let plain = Backup::directory();
-    let encrypted = empty_store();
+    let encrypted = Backup::directory();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     let [keyless, keyed, _] = &mut cluster.servers[..] else {
         unreachable!()
     };
     let enable = |server: &mut Server, backup: &Backup| {
-        backup.flags().iter().for_each(|flag| server.add_arg(flag));
+        for flag in backup.undecided_flags() {
+            server.add_arg(&flag);
+        }
         server.restart().unwrap();
     };
+    keyless.add_arg(PLAINTEXT);
     enable(keyless, &plain);
     back_up(keyless, &[]);
+    keyless.remove_arg(PLAINTEXT);
+    keyless.restart().unwrap();
     keyed.add_arg(RECIPIENT);
     enable(keyed, &encrypted);
     let knows = || {
@@ -118,7 +212,7 @@ fn a_new_writer_does_not_resume_an_older_plaintext_end() {
 #[test]
 fn a_restore_to_a_moment_before_the_encryption_does_not_turn_it_off() {
     let old = Backup::directory();
-    let new = empty_store();
+    let new = Backup::directory();
     let mut server = old.member().start().unwrap();
     ctl(&server).ok(&["put", "k", "public"]);
     back_up(&server, &[]);
@@ -129,7 +223,7 @@ fn a_restore_to_a_moment_before_the_encryption_does_not_turn_it_off() {
     server.stop();
     let flags = [&IDENTITY[..], &["--data-dir=restored", "--to-revision=2"]].concat();
     old.run("restore", &flags).ok();
-    let restored = new.member().data_dir(old.path("restored"));
+    let restored = new.undecided_member().data_dir(old.path("restored"));
     assert_refuses(&restored.start().unwrap(), &new, ENCRYPTED);
 }
 

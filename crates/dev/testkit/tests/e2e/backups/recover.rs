@@ -40,7 +40,7 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
     let flags = backup.flags();
     let mut cluster = Cluster::start(
         &[own::etcd(), own::etcd(), own::etcd()],
-        &[&flags[0], &flags[1]],
+        &flags.each_ref().map(String::as_str),
     );
     let [old, new, other] = &mut cluster.servers[..] else {
         unreachable!()

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use serde_json::Value;
 use testkit::{Cluster, Etcdctl, Server, files, guard, own, wait};
 
-use super::{Backup, back_up, ctl, ruin, value};
+use super::{Backup, PLAINTEXT, back_up, ctl, ruin, value};
 
 /// The members that the printed commands have started. They are killed on drop.
 pub(super) struct Started(Vec<Child>);
@@ -75,7 +75,11 @@ pub(super) fn eventually(server: &Server, args: &[&str]) -> String {
 
 /// Starts members that advertise their real ports and write to `url`, and puts a key.
 fn cluster(members: usize, url: &str) -> Cluster {
-    let flags = [&format!("--backup-url={url}"), "--backup-interval=200ms"];
+    let flags = [
+        &format!("--backup-url={url}"),
+        "--backup-interval=200ms",
+        PLAINTEXT,
+    ];
     let cluster = Cluster::start(&vec![own::etcd(); members], &flags);
     eventually(&cluster.servers[0], &["put", "k", "v"]);
     cluster
@@ -211,7 +215,12 @@ fn a_survivor_that_has_spent_the_forcing_flag_can_force_again() {
 fn a_backup_alone_gives_the_members_the_login_and_the_alarms() {
     let backup = Backup::directory();
     let url = format!("--backup-url={}", backup.url);
-    let flags = [&url, "--quota-backend-bytes=500000", "--bcrypt-cost=4"];
+    let flags = [
+        &url,
+        PLAINTEXT,
+        "--quota-backend-bytes=500000",
+        "--bcrypt-cost=4",
+    ];
     let mut cluster = Cluster::start(&vec![own::etcd(); 2], &flags);
     let first = &cluster.servers[0];
     eventually(first, &["put", "k", "v"]);
@@ -359,7 +368,7 @@ fn linked_directories_and_databases_stay_on_their_volumes() {
 #[test]
 fn a_cluster_without_learners_gets_its_members_back_as_voters() {
     let backup = Backup::directory();
-    let flags = ["--act-as-release=3.3", &backup.flags()[0]];
+    let flags = ["--act-as-release=3.3", &backup.flags()[0], PLAINTEXT];
     let mut cluster = Cluster::start(&vec![own::etcd(); 2], &flags);
     let first = &cluster.servers[0];
     first.wait_for_log(r#""cluster-version":"3.3"#);
@@ -502,7 +511,7 @@ fn the_examples_of_the_help_work_and_tell_clients_to_restart() {
     // A member takes a plain path too.
     let store = backup.path("backups");
     let member = Server::builder(own::etcd()).arg(format!("--backup-url={}", text(&store)));
-    let mut server = member.start().unwrap();
+    let mut server = member.arg(PLAINTEXT).start().unwrap();
     eventually(&server, &["put", "k", "v"]);
     back_up(&server, &[]);
     server.stop();

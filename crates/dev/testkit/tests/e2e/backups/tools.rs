@@ -186,7 +186,10 @@ fn assert_the_script_fails_without_a_member(script: &str, server: &Server) {
 #[test]
 fn bad_backups_and_bad_requests_give_clear_errors_and_no_result() {
     let backup = Backup::directory();
+    backup.fails("list", &[], "there is no backup");
+    std::fs::remove_dir(backup.path("backups")).unwrap();
     backup.fails("list", &[], "no such file or directory");
+    std::fs::create_dir(backup.path("backups")).unwrap();
     let mut server = backup.member().start().unwrap();
     back_up(&server, &[]);
     put(&server, &["k", &"v".repeat(100_000)]);
@@ -388,7 +391,8 @@ fn released_backups_give_the_released_results() {
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
         let args = case["args"].as_array().unwrap().iter();
-        let args: Vec<&str> = args.filter_map(Value::as_str).collect();
+        let mut args: Vec<&str> = args.filter_map(Value::as_str).collect();
+        args.push("--require-encryption=false");
         let output = backup.json(case["command"].as_str().unwrap(), &args);
         assert_includes(&output, &case["output"]);
         if let Some(hash) = case["hash"].as_u64() {

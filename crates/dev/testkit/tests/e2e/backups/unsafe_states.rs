@@ -5,7 +5,7 @@ use testkit::inject::damage;
 use testkit::inject::tmpfs::Tmpfs;
 use testkit::{Cluster, Server, files, own, scrape, wait};
 
-use super::{Backup, IDENTITY, back_up, ctl, wait_for_metric};
+use super::{Backup, IDENTITY, PLAINTEXT, back_up, ctl, wait_for_metric};
 
 /// The public key of `backup-format-1/test.key`.
 pub(super) const RECIPIENT: &str =
@@ -82,6 +82,19 @@ fn no_member_recreates_an_unmounted_directory() {
     assert_eq!(back_up(&cluster.servers[0], &[])["history"], history);
 }
 
+#[test]
+fn a_new_cluster_never_creates_its_directory() {
+    let backup = Backup::directory();
+    let dir = backup.path("backups");
+    std::fs::remove_dir(&dir).unwrap();
+    let server = backup.member().start().unwrap();
+    assert_no_backup(&server, "mount the backup volume, or create");
+    wait_for_problem(&server, "failing", "mount the backup volume");
+    assert!(!dir.exists());
+    std::fs::create_dir(&dir).unwrap();
+    back_up(&server, &[]);
+}
+
 /// Requires an overdue backup, which is at least 5 s old.
 fn assert_a_restart_keeps_the_age(cluster: &mut Cluster) {
     cluster.servers[0].restart().unwrap();
@@ -147,30 +160,26 @@ fn only_none_turns_encryption_off() {
         server.wait_for_log("because they would not be encrypted");
         assert_eq!(backup.files(""), before);
     };
-    std::fs::create_dir(backup.path("backups")).unwrap();
-    let variable = backup.member().env("ETCD_BACKUP_ENCRYPTION_RECIPIENT", "");
-    assert_yields(&variable.start().unwrap(), "is empty");
-
     let mut server = backup.member().arg(RECIPIENT).start().unwrap();
     let restart = |server: &mut Server, flags: &[&str]| {
-        let usual = backup.flags();
+        let usual = backup.undecided_flags();
         server.set_args(&[&usual.each_ref().map(String::as_str), flags].concat());
         server.restart().unwrap();
     };
     assert_eq!(back_up(&server, &[])["encrypted"], true);
     restart(&mut server, &[empty]);
-    assert_yields(&server, "is empty");
+    assert_yields(&server, "the backups are encrypted");
     restart(&mut server, &[]);
     assert_yields(&server, "the backups are encrypted");
     restart(&mut server, &["--force-new-cluster"]);
     assert_yields(&server, "the backups are encrypted");
 
     // Once the history is plain, members without a key continue it.
-    for flags in [&["--backup-encryption-recipient=none"][..], &[], &[empty]] {
+    for flags in [&[PLAINTEXT][..], &[], &[empty]] {
         restart(&mut server, flags);
         assert_eq!(back_up(&server, &[])["encrypted"], false);
     }
-    server.wait_for_log("continues an unencrypted backup history");
+    server.wait_for_log("only continues unencrypted backups");
 }
 
 #[test]
@@ -179,7 +188,6 @@ fn turning_encryption_off_makes_the_backup_restorable_without_the_key() {
     let mut server = backup.member().arg(RECIPIENT).start().unwrap();
     let history = back_up(&server, &[])["history"].clone();
     server.set_args(&backup.flags().each_ref().map(String::as_str));
-    server.add_arg("--backup-encryption-recipient=none");
     server.restart().unwrap();
     assert_eq!(back_up(&server, &[])["history"], history);
     backup.run("restore", &["--output=out.db"]).ok();
@@ -213,8 +221,9 @@ fn a_recovered_or_restored_member_remembers_the_encryption_and_the_volume() {
 
     std::fs::remove_dir_all(backup.path("backups")).unwrap();
     let elsewhere = format!("--backup-url=file://{}", backup.path("new").display());
+    std::fs::create_dir(backup.path("new")).unwrap();
     for name in ["restored", "by-path", "forced", "database"] {
-        let member = || backup.member().data_dir(backup.path(name));
+        let member = || backup.undecided_member().data_dir(backup.path(name));
         let mut server = member().start().unwrap();
         assert_no_backup(&server, "mount the backup volume");
         server.stop();
@@ -228,7 +237,9 @@ fn a_member_without_a_recipient_never_takes_over_encrypted_backups() {
     let backup = Backup::directory();
     let mut cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &[]);
     for (at, server) in cluster.servers.iter_mut().enumerate() {
-        backup.flags().iter().for_each(|flag| server.add_arg(flag));
+        for flag in backup.undecided_flags() {
+            server.add_arg(&flag);
+        }
         if at == 0 {
             server.add_arg(RECIPIENT);
         }
@@ -253,7 +264,9 @@ fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
     let old = Backup::directory();
     let new = Backup::directory();
     let restart = |server: &mut Server, backup: &Backup, flags: &[&str]| {
-        backup.flags().iter().for_each(|flag| server.add_arg(flag));
+        for flag in backup.undecided_flags() {
+            server.add_arg(&flag);
+        }
         server.remove_arg(RECIPIENT);
         for flag in flags {
             server.add_arg(flag);
@@ -266,7 +279,6 @@ fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
     };
     restart(first, &old, &[RECIPIENT]);
     back_up(first, &[]);
-    std::fs::create_dir(new.path("backups")).unwrap();
     for server in [&mut *first, &mut *second] {
         restart(server, &new, &[]);
         assert_no_backup(server, "the backups are encrypted");
@@ -274,7 +286,7 @@ fn members_learn_of_the_encryption_from_a_peer_that_does_not_write() {
     assert!(new.files(".zst").is_empty());
 
     // The members do not keep reminding each other once encryption is off.
-    restart(second, &new, &["--backup-encryption-recipient=none"]);
+    restart(second, &new, &[PLAINTEXT]);
     back_up(second, &[]);
     for server in [first, second] {
         let marker = || std::fs::read_to_string(server.data_dir().join("member/backup-history"));

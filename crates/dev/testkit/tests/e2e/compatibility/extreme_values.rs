@@ -88,6 +88,7 @@ fn exercise(groups: &[(&[&str], &str)]) {
         .args(&["--auto-defrag", "--feature-gates=CompactHashCheck=true"])
         .args(&["--bcrypt-cost=4", "--log-level=error"])
         .arg(format!("--backup-url=file://{}", backups.path().display()))
+        .arg(crate::backups::PLAINTEXT)
         .args(&strs(&flags(groups)))
         .start()
         .unwrap();

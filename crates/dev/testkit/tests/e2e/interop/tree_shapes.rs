@@ -146,7 +146,7 @@ async fn single_child_branch_is_a_warning_whose_advice_lets_etcd_compact() {
 async fn go_deletes_in_the_files_of_every_writer() {
     let boltcheck = need!(interop::build_go_binary("boltcheck"));
     let backup = Backup::directory();
-    let [url, interval] = backup.flags();
+    let [url, interval, plaintext] = backup.flags();
     let delete_with_go = |writer: &str, file: &Path| {
         for version in ["-old=false", "-old=true"] {
             let copy = backup.path("copy");
@@ -158,7 +158,7 @@ async fn go_deletes_in_the_files_of_every_writer() {
             assert!(output.status.success(), "{writer}, {version}: {errors}");
         }
     };
-    let builder = Server::builder(own::etcd()).args(&[&url, &interval]);
+    let builder = Server::builder(own::etcd()).args(&[&url, &interval, &plaintext]);
     let mut server = builder.start().unwrap();
     fill(&server).await;
     let tool = server.etcdctl(own::etcdctl());

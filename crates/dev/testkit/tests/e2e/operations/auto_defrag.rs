@@ -402,7 +402,7 @@ async fn the_backup_catches_up_before_the_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("--backup-url=file://{}", dir.path().display());
     let server = compacting("200ms")
-        .args(&[&url, "--backup-interval=1h"])
+        .args(&[&url, "--backup-interval=1h", crate::backups::PLAINTEXT])
         .start()
         .unwrap();
     let etcdctl = server.etcdctl(own::etcdctl());
@@ -421,7 +421,7 @@ async fn a_failing_backup_only_delays_the_compaction() {
     std::fs::create_dir(&store).unwrap();
     let url = format!("--backup-url=file://{}", store.display());
     let server = compacting("200ms")
-        .args(&[&url, "--backup-interval=1h"])
+        .args(&[&url, "--backup-interval=1h", crate::backups::PLAINTEXT])
         .start()
         .unwrap();
     retry(&server.etcdctl(own::etcdctl()), &["backup", "now"]);

@@ -144,7 +144,7 @@ impl Soak {
         let keygen = Etcdctl::offline(s3::tool("age", "age-keygen").unwrap());
         let recipient = keygen.ok(&["-y", &write("backup.key", &keygen.ok(&[]))]);
         write("password", "secret");
-        let mut args = backup.flags().to_vec();
+        let mut args = backup.undecided_flags().to_vec();
         args.extend([
             format!("--backup-encryption-recipient={}", recipient.trim()),
             format!("--initial-auth-file={}", write("auth.yaml", AUTH_FILE)),

@@ -18,7 +18,8 @@ async fn keeps_writes_replacements_and_backups() {
     let dir = std::env::var_os("STELE_EARLIER_RELEASE").expect("STELE_EARLIER_RELEASE is set");
     let earlier = cache::workspace().join(dir).join("etcd");
     let backup = Backup::directory();
-    let [url, interval] = backup.flags();
+    // As in the production checklist of 0.1.2, the members have no choice of encryption.
+    let [url, interval] = backup.undecided_flags();
     let args = [
         &url,
         &interval,

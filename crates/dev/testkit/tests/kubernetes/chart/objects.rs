@@ -100,6 +100,10 @@ impl Namespace {
     }
 }
 
+fn without_tls() -> Value {
+    json!({"peer": {"enabled": false}, "client": {"enabled": false}})
+}
+
 fn selects(selector: &Value, labels: &Value) -> bool {
     let mut required = selector.as_object().unwrap().iter();
     required.all(|(key, value)| labels[key] == *value)
@@ -115,6 +119,7 @@ fn api_server_accepts_installations_and_upgrades() {
     let namespace = Namespace { tools, api };
     generated_certificates_survive(&namespace);
     peer_urls_cannot_change(&namespace);
+    upgrade_switches_the_client_port_only_on_request(&namespace);
     smallest_release_has_no_certificates(&namespace);
     every_value_takes_effect(&namespace);
     test_pods_run_like_members_but_are_not_selected(&namespace);
@@ -157,7 +162,7 @@ fn generated_certificates_survive(namespace: &Namespace) {
 
 fn peer_urls_cannot_change(namespace: &Namespace) {
     for values in [
-        json!({"tls": {"peer": {"enabled": false}}}),
+        json!({"tls": without_tls()}),
         json!({"clusterDomain": "other.test"}),
     ] {
         let error = namespace.apply("etcd", &values).err();
@@ -165,10 +170,30 @@ fn peer_urls_cannot_change(namespace: &Namespace) {
     }
 }
 
+fn upgrade_switches_the_client_port_only_on_request(namespace: &Namespace) {
+    let is_closed_after = |values: Value| {
+        let notes = namespace.apply("port", &values).ok();
+        let set = namespace.get("apis/apps/v1", "statefulsets/port-stele");
+        let is_closed = set["spec"].to_string().contains("\"--client-cert-auth\"");
+        assert_eq!(notes.contains("has full access"), !is_closed, "{notes}");
+        is_closed
+    };
+    let client = |tls: Value| json!({"tls": {"client": tls}});
+    assert!(is_closed_after(json!({})));
+    assert!(is_closed_after(json!({"auth": {"secretName": "users"}})));
+    assert!(!is_closed_after(client(json!({"enabled": false}))));
+    assert!(!is_closed_after(json!({})));
+
+    let anonymous = json!({"enabled": true, "clientCertAuth": false});
+    assert!(!is_closed_after(client(anonymous)));
+    let error = namespace.apply("port", &json!({})).err();
+    assert!(error.contains("without a certificate"), "{error}");
+}
+
 fn smallest_release_has_no_certificates(namespace: &Namespace) {
     let values = json!({
         "replicas": 1,
-        "tls": {"peer": {"enabled": false}},
+        "tls": without_tls(),
         "podSecurityContext": {"runAsUser": null, "runAsGroup": null, "fsGroup": null},
     });
     // The longest release name that Helm allows.
@@ -305,7 +330,7 @@ fn install_two_aliases(namespace: &Namespace) {
             "image": {"repository": "etcd"},
             "fullnameOverride": name,
             "selectByName": true,
-            "tls": {"peer": {"enabled": false}},
+            "tls": without_tls(),
             "networkPolicy": {"enabled": true},
             "monitoring": {"podMonitor": true},
         })
@@ -350,7 +375,7 @@ fn aliases_select_only_their_own_pods(namespace: &Namespace) {
 fn network_policy_admits_the_given_sources(namespace: &Namespace) {
     let source = |team| json!([{"namespaceSelector": {"matchLabels": {"team": team}}}]);
     let policy = json!({"enabled": true, "clients": source("shop"), "metrics": source("ops")});
-    let values = json!({"networkPolicy": policy, "tls": {"peer": {"enabled": false}}});
+    let values = json!({"networkPolicy": policy, "tls": without_tls()});
     namespace.apply("closed", &values).ok();
     for (release, name, clients, metrics) in [
         ("parent", "a", json!([{"podSelector": {}}]), Value::Null),
@@ -381,7 +406,7 @@ fn network_policy_admits_the_given_sources(namespace: &Namespace) {
 
 /// `kubectl apply` also creates the pods of `helm test`, and cannot change a pod.
 fn rendered_objects_can_be_applied_after_a_change_of_values(namespace: &Namespace) {
-    let mut values = json!({"tls": {"peer": {"enabled": false}}});
+    let mut values = json!({"tls": without_tls()});
     for (key, value) in [
         ("replicas", json!(3)),
         ("replicas", json!(5)),

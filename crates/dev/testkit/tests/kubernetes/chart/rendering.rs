@@ -6,6 +6,9 @@ use testkit::{Output, need};
 use super::{IMAGE, chart, helm};
 use crate::control_plane::Tools;
 
+const WITHOUT_TLS: &str = "--set=tls.peer.enabled=false,tls.client.enabled=false";
+const WITH_CLIENT_TLS: &str = "--set=tls.client.enabled=true";
+
 fn template(tools: &Tools, args: &[&str], values: &Value) -> Output {
     let home = tempfile::tempdir().unwrap();
     let args = [&["template", "etcd"], args].concat();
@@ -14,7 +17,7 @@ fn template(tools: &Tools, args: &[&str], values: &Value) -> Output {
 
 /// Renders the chart without certificates, whose keys take long to generate.
 pub fn render(tools: &Tools, args: &[&str], values: &Value) -> String {
-    let args = [&["--set=tls.peer.enabled=false"], args].concat();
+    let args = [&[WITHOUT_TLS], args].concat();
     template(tools, &args, values).ok()
 }
 
@@ -29,6 +32,32 @@ fn chart_passes_lint() {
         &json!({}),
     )
     .ok();
+}
+
+#[test]
+fn new_installation_is_closed_unless_a_value_opens_it() {
+    let tools = need!(Tools::install());
+    let own_peers = "tls.peer.secretName=peers";
+    for (settings, has_certificates, has_login) in [
+        ("replicas=3", true, false),
+        ("auth.secretName=users,tls.peer.secretName=a", false, true),
+        ("tls.client.secretName=a,tls.peer.secretName=b", true, false),
+        (
+            "tls.client.enabled=false,tls.peer.secretName=a",
+            false,
+            false,
+        ),
+    ] {
+        let manifest = template(&tools, &[IMAGE, "--set", settings], &json!({})).ok();
+        let flags = ["- --client-cert-auth\n", "- --initial-auth-file="];
+        let found = flags.map(|flag| manifest.contains(flag));
+        assert_eq!(found, [has_certificates, has_login], "{settings}");
+    }
+    // These renderings may be meant for a running cluster, which they cannot see.
+    for args in [&["--is-upgrade"][..], &["--set", own_peers]] {
+        let error = template(&tools, &[&[IMAGE], args].concat(), &json!({})).err();
+        assert!(error.contains("set tls.client.enabled"), "{error}");
+    }
 }
 
 #[test]
@@ -118,7 +147,8 @@ fn mistakes_in_values_are_rejected() {
             "two rules",
         ),
     ] {
-        let output = template(&tools, &[IMAGE, "--set", setting], &json!({}));
+        let args = [IMAGE, "--set=tls.client.enabled=false", "--set", setting];
+        let output = template(&tools, &args, &json!({}));
         let error = output.err();
         assert!(
             output.code != 0 && error.contains(expected),
@@ -148,7 +178,7 @@ fn limits_are_accepted_only_within_64_bits() {
         let size = |number: u128| json!(format!("{number}{unit}"));
         cases.push(("max-bytes", size(largest), size(largest + 1)));
     }
-    let args = [IMAGE, "--set=tls.peer.enabled=false"];
+    let args = [IMAGE, WITHOUT_TLS];
     let mut valid = Vec::new();
     for (setting, within, beyond) in cases {
         valid.push(json!({"prefix": format!("/{}/", valid.len()), setting: within}));
@@ -254,10 +284,10 @@ fn helm_test_uses_a_password_only_without_a_certificate_or_on_request() {
     for (secret, has_password) in [("", false), ("mine", true)] {
         let values = json!({
             "auth": {"secretName": "users"},
-            "tls": {"client": {"enabled": true, "secretName": "own-tls"}},
+            "tls": {"client": {"secretName": "own-tls"}},
             "test": {"passwordSecret": secret},
         });
-        let args = [IMAGE, "--show-only=templates/tests.yaml"];
+        let args = [IMAGE, WITH_CLIENT_TLS, "--show-only=templates/tests.yaml"];
         let manifest = render(&tools, &args, &values);
         assert!(manifest.contains("--cert="), "{manifest}");
         assert_eq!(manifest.contains("--user=root"), has_password, "{manifest}");
@@ -267,8 +297,8 @@ fn helm_test_uses_a_password_only_without_a_certificate_or_on_request() {
 #[test]
 fn server_certificate_covers_the_short_names_of_members() {
     let tools = need!(Tools::install());
-    let values = json!({"tls": {"client": {"enabled": true, "issuerRef": {"name": "ca"}}}});
-    let manifest = render(&tools, &[IMAGE, "--namespace=ns"], &values);
+    let values = json!({"tls": {"client": {"issuerRef": {"name": "ca"}}}});
+    let manifest = render(&tools, &[IMAGE, WITH_CLIENT_TLS, "--namespace=ns"], &values);
     for suffix in ["", ".svc", ".svc.cluster.local"] {
         let name = format!(r#""*.etcd-members.ns{suffix}""#);
         assert!(manifest.contains(&name), "{name} in\n{manifest}");

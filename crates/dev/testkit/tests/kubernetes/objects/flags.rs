@@ -142,6 +142,7 @@ fn history_and_diff_decode_a_backup() {
     let url = format!("file://{}", backups.path().display());
     let etcd = Server::builder(own::etcd())
         .arg(format!("--backup-url={url}"))
+        .arg("--backup-encryption-recipient=none")
         .start()
         .unwrap();
     let etcdctl = etcd.etcdctl(own::etcdctl());

@@ -218,6 +218,7 @@ fn deleted_namespace_is_brought_back_as_the_manual_says() {
     let url = format!("file://{}", backups.path().display());
     let etcd = Server::builder(own::etcd())
         .arg(format!("--backup-url={url}"))
+        .arg("--backup-encryption-recipient=none")
         .start()
         .unwrap();
     let etcdctl = etcd.etcdctl(own::etcdctl());

@@ -25,7 +25,8 @@ impl Store {
     fn start() -> Self {
         let backups = tempfile::tempdir().unwrap();
         let flag = format!("--backup-url=file://{}", backups.path().display());
-        let etcd = Server::builder(own::etcd()).arg(flag).start().unwrap();
+        let flags = [&flag, "--backup-encryption-recipient=none"];
+        let etcd = Server::builder(own::etcd()).args(&flags).start().unwrap();
         let etcdctl = etcd.etcdctl(own::etcdctl());
         eventually("a backup", || try_run(&etcdctl, &["backup", "now"]));
         let store = Self {

@@ -19,7 +19,7 @@ use super::chain::{Chain, Head, Verdict};
 use super::trace::Base;
 use super::upload::{self, Upload};
 use super::witness::Capture;
-use super::{Clock, Ids, Journal, Lineage, Settings};
+use super::{Ancestry, Clock, ENCRYPTED, Ids, Journal, Lineage, Settings};
 use crate::format::RecipientSet;
 use crate::store::{Cancel, Store};
 use crate::{Error, Point, Time};
@@ -64,10 +64,8 @@ pub struct Round {
     pub wants_full: bool,
     /// The members that have found their own data to be corrupt or diverged.
     pub suspects: Vec<u64>,
-    /// Whether the cluster's backups have been encrypted, in case the store no longer shows it.
-    pub was_encrypted: bool,
-    /// Whether a damaged marker file has lost that knowledge.
-    pub has_forgotten: bool,
+    /// The earlier backups of the member's data.
+    pub ancestry: Ancestry,
 }
 
 /// What a call on the [`Writer`] has achieved.
@@ -82,7 +80,7 @@ pub enum Outcome {
     Waiting,
     /// The history is not this cluster's, for this reason. The owner must start a new one.
     Forked(&'static str),
-    /// Writing would drop encryption, for this reason. The owner must leave it to another member.
+    /// It must not write plaintext, for this reason. The owner must leave it to another member.
     Yielded(&'static str),
 }
 
@@ -288,12 +286,14 @@ impl Writer {
 
     /// Returns why the next backup must not be written without encryption, if it must not.
     fn objection(&self, round: &Round) -> Result<Option<&'static str>, Error> {
-        let settings = &self.parts.settings;
-        let store = self.parts.store.as_ref();
-        if !settings.may_object() {
+        if !self.parts.settings.is_undecided() {
             return Ok(None);
         }
-        (settings.plaintext).objection(round, self.chain.is_encrypted, store)
+        match self.chain.is_encrypted {
+            Some(true) => Ok(Some(ENCRYPTED)),
+            Some(false) if !self.chain.is_empty && !round.ancestry.was_encrypted => Ok(None),
+            _ => (round.ancestry).objection(self.parts.store.as_ref(), self.parts.cluster),
+        }
     }
 
     /// Returns whether the backup already has the state at `point`, with the current settings of

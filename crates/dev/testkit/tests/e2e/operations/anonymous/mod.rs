@@ -28,6 +28,7 @@ impl Setup {
             "--bcrypt-cost=4",
             "--strict-reconfig-check=false",
             &format!("--backup-url=file://{}", backups.path().display()),
+            crate::backups::PLAINTEXT,
         ];
         let customize = |builder: Builder| builder.syncs().metrics_port();
         let cluster = Cluster::start_with(&vec![own::etcd(); voters], &flags, customize);

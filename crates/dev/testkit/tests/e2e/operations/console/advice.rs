@@ -391,10 +391,12 @@ fn failing_backups() {
     let dir = tempfile::tempdir().unwrap();
     let obstacle = dir.path().join("backups");
     std::fs::write(&obstacle, "").unwrap();
-    let server = start_member(&[&format!("--backup-url=file://{}/a", obstacle.display())]);
+    let url = format!("--backup-url=file://{}/a", obstacle.display());
+    let server = start_member(&[&url, crate::backups::PLAINTEXT]);
     let operator = Operator::at(&server);
     let command = operator.advice("Backups need attention");
-    std::fs::remove_file(obstacle).unwrap();
+    std::fs::remove_file(&obstacle).unwrap();
+    std::fs::create_dir_all(obstacle.join("a")).unwrap();
     assert!(operator.paste(&command).ok().contains("Restorable"));
     operator.wait_until_gone("Backups need attention");
 }

@@ -57,6 +57,7 @@ async fn every_page_works_in_chromium() {
             "--unsafe-no-fsync",
             "--backup-interval=1s",
             &backup_url,
+            crate::backups::PLAINTEXT,
         ],
     ]
     .concat();

@@ -2,7 +2,7 @@
 //! hosts. The first host is also the administrator's machine.
 
 use testkit::ports::Port;
-use testkit::{need, own};
+use testkit::{need, own, s3};
 
 use super::hosts::Hosts;
 use super::page::scripts;
@@ -28,9 +28,8 @@ fn step<const N: usize>(anchor: &str) -> [String; N] {
 }
 
 fn set_up(hosts: &mut Hosts) {
-    let [mount] = step("1-prepare-the-hosts");
-    hosts.ok(1, &mount);
-    for block in step::<3>("2-create-the-certificates-and-users") {
+    let preparation = step::<2>("1-prepare-the-hosts").into_iter();
+    for block in preparation.chain(step::<4>("2-create-the-certificates-and-users")) {
         hosts.ok(1, &block);
     }
     let [configure] = step("3-configure-the-members");
@@ -50,8 +49,10 @@ fn check(hosts: &mut Hosts) {
     hosts.eventually(1, &permissions, "OK Error: etcdserver: permission denied");
     hosts.eventually(1, &back_up, "Restorable");
     hosts.eventually(2, &verify, "intact");
+    let decrypt = "etcdutl backup verify ~/backups/prod-1 --identity ~/etcd-pki/backup.key";
+    hosts.eventually(1, decrypt, "intact");
 
-    let [ready] = step("7-set-up-monitoring");
+    let [ready] = step("6-set-up-monitoring");
     hosts.eventually(1, &ready, "ok\nok\nok\n");
     let metrics = "curl -sS http://10.0.0.1:$METRICS_PORT/metrics";
     let quota = "etcd_server_quota_backend_bytes 8.589934592e+09";
@@ -66,16 +67,16 @@ fn check(hosts: &mut Hosts) {
 fn cluster_starts_and_never_forms_again_without_its_data() {
     need!(shell::require("openssl"));
     need!(shell::require("curl"));
+    let keygen = need!(s3::tool("age", "age-keygen"));
     let metrics_port = Port::reserve();
     let mut hosts = Hosts::install(3, &own::etcd(), &[]);
     let variable = format!("METRICS_PORT={}", metrics_port.number());
-    hosts.ok(1, &format!("{STAND_INS}\n{variable}"));
+    let keygen = format!(r#"age-keygen() {{ '{}' "$@"; }}"#, keygen.display());
+    hosts.ok(1, &format!("{STAND_INS}\n{keygen}\n{variable}"));
     set_up(&mut hosts);
     check(&mut hosts);
 
-    let [forbid] = step("6-forbid-a-second-bootstrap");
     for host in hosts.all() {
-        hosts.ok(host, &forbid);
         // A graceful stop of the last members could wait for a successor.
         hosts.ok(host, "kill -KILL $(cat etcd.pid); flock etcd.lock true");
         hosts.ok(host, "rm -r /var/lib/etcd/default");
@@ -86,6 +87,6 @@ fn cluster_starts_and_never_forms_again_without_its_data() {
     }
     for host in hosts.all() {
         let log = format!("cat ~/host{host}-etcd.log");
-        hosts.eventually(host, &log, "its --initial-cluster-state is existing");
+        hosts.eventually(host, &log, "mount the backup volume");
     }
 }

@@ -21,6 +21,8 @@ use crate::control_plane::{Tools, eventually};
 
 /// Overrides the Secret of the manual's installation, for clients that do not log in.
 const WITHOUT_AUTH: &str = "--set auth.secretName=";
+/// Admits clients without any credentials.
+const OPEN: &str = "--set auth.secretName=,tls.client.enabled=false";
 
 /// What the manual's scale-down prints if the member list is not the expected one.
 const NOT_SCALED: &str = "Not scaled down";
@@ -225,7 +227,7 @@ fn cluster_installs_restarts_and_scales() {
     let tools = need!(Tools::install());
     isolated(|| {
         let runner = Runner::start(&tools);
-        let notes = install(&runner, WITHOUT_AUTH);
+        let notes = install(&runner, OPEN);
         let commands = notes.lines().filter(|line| line.starts_with("  kubectl "));
         let outputs: Vec<String> = commands.map(|line| retry(&runner, line)).collect();
         assert!(outputs.concat().contains("IS LEADER"), "{notes}");
@@ -290,7 +292,7 @@ fn members_recover_from_lost_and_outdated_volumes() {
     let tools = need!(Tools::install());
     isolated(|| {
         let runner = Runner::start(&tools);
-        install(&runner, WITHOUT_AUTH);
+        install(&runner, OPEN);
         let load = Load::start();
         let [replace] = manual("Replace a volume");
         assert_replaces_itself(&runner, 1, || drop(runner.shell(&replace).ok()));
@@ -356,10 +358,8 @@ fn cluster_with_client_tls_is_restored_from_its_backup() {
     isolated(|| {
         let runner = Runner::start(&tools);
         let _store = provide_backup_store(&runner);
-        install(
-            &runner,
-            &format!("{WITHOUT_AUTH} --set tls.client.enabled=true"),
-        );
+        // Without users, the chart demands client certificates.
+        install(&runner, WITHOUT_AUTH);
         let [back_up] = manual("Back up");
         runner.shell(&back_up).ok();
         assert_helm_test_passes(&runner);
@@ -430,7 +430,7 @@ fn data_and_users_move_from_an_etcd_with_a_root_password() {
         let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
         runner.api.create(claims, &claim);
         let values = "tls.client.enabled=true,tls.client.clientCertAuth=false,console.enabled=true,\
-            backup.url=file:///backups,backup.claimName=backups,\
+            backup.url=file:///backups,backup.claimName=backups,backup.encryptionRecipients={none},\
             test.passwordSecret=old-etcd,test.passwordKey=etcd-root-password";
         let install = format!("{} --set {values}", install.trim());
         runner.shell(&install).ok();
