@@ -13,12 +13,12 @@ use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use cli::{Command, Failure, Flag};
-use client::{Client, Config, Error, Tls, Watch, backlog};
+use client::{Client, Config, Tls, Watch, backlog};
 
 use super::arguments::exactly;
 use super::mirror_writer::Writer;
 use crate::range::open_range;
-use crate::{Ctl, connect, long_running, prompt};
+use crate::{Ctl, long_running, prompt};
 
 const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "mirror only keys with this prefix");
 const REV: Flag<i64> = Flag::int(
@@ -99,7 +99,7 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         "Destination Password: ",
     )?;
     let source = ctl.config().await?;
-    let to = connect::client(config(ctl, &source, destination, user, password)).await?;
+    let to = Writer::connect(config(ctl, &source, destination, user, password)).await?;
     let from = ctl.client().await?;
     let prefix = ctl.flag(&PREFIX);
     let mut dest_prefix = ctl.flag(&DEST_PREFIX);
@@ -115,7 +115,7 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let base_revision = ctl.flag(&REV).max(1) - 1;
     let mut mirror = Mirror {
         source: from.with_leader().idempotent(),
-        destination: Writer::new(&to),
+        destination: to,
         prefix,
         dest_prefix,
         max_txn_ops: usize::try_from(ctl.flag(&MAX_TXN_OPS))
@@ -132,7 +132,7 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         }
     };
     tokio::select! {
-        result = mirror.run(base_revision) => result.map_err(Failure::error),
+        result = mirror.run(base_revision) => result,
         result = report => result,
     }
 }
@@ -174,12 +174,12 @@ struct Mirror {
 
 impl Mirror {
     /// Mirrors until an error occurs. If `revision` is 0, it first copies the existing keys.
-    async fn run(&mut self, revision: i64) -> Result<(), Error> {
+    async fn run(&mut self, revision: i64) -> Result<(), Failure> {
         let mut watch = match revision {
             0 => Box::pin(self.copy()).await?,
             _ => self.watch_after(revision).await?,
         };
-        while let Some(response) = watch.next().await? {
+        while let Some(response) = watch.next().await.map_err(Failure::error)? {
             // Changes of one source revision share a destination transaction, up to `max_txn_ops`.
             let revision_of = |event: &Event| event.kv.as_ref().map(api::RawKv::mod_revision);
             for revision_events in response
@@ -194,7 +194,7 @@ impl Mirror {
         Ok(())
     }
 
-    async fn watch_after(&self, revision: i64) -> Result<Watch, Error> {
+    async fn watch_after(&self, revision: i64) -> Result<Watch, Failure> {
         let (key, range_end) = open_range(self.prefix.clone(), true);
         let request = WatchCreateRequest {
             key: key.into(),
@@ -202,12 +202,12 @@ impl Mirror {
             start_revision: revision.saturating_add(1),
             ..Default::default()
         };
-        self.source.watch(request).await
+        self.source.watch(request).await.map_err(Failure::error)
     }
 
     /// Copies the existing keys, and returns the watch of all later changes. Neither the reads nor
     /// the watch wait for the destination, because the source may be compacted at any time.
-    async fn copy(&mut self) -> Result<Watch, Error> {
+    async fn copy(&mut self) -> Result<Watch, Failure> {
         let (key, range_end) = open_range(self.prefix.clone(), true);
         let mut request = RangeRequest {
             key: key.into(),
@@ -215,7 +215,8 @@ impl Mirror {
             limit: PAGE_KEYS,
             ..Default::default()
         };
-        let first = self.source.range(request.clone()).await?;
+        let first = self.source.range(request.clone()).await;
+        let first = first.map_err(Failure::error)?;
         request.revision = first.header.map_or(0, |header| header.revision);
         let watch = self.watch_after(request.revision).await?;
         let (read, unwritten) = backlog::channel(backlog::MAX_BYTES);
@@ -227,18 +228,18 @@ impl Mirror {
     async fn write_pages(
         &mut self,
         mut pages: backlog::Receiver<RangeResponse>,
-    ) -> Result<(), Error> {
-        while let Some(page) = pages.recv().await? {
+    ) -> Result<(), Failure> {
+        while let Some(page) = pages.recv().await.map_err(Failure::error)? {
             for kv in &page.kvs {
                 let put = Request::RequestPut(self.put(kv));
-                self.destination.write(vec![put]).await?;
+                self.destination.write(&[put]).await?;
                 self.total.fetch_add(1, Ordering::Relaxed);
             }
         }
         Ok(())
     }
 
-    async fn replay(&mut self, changes: &[Event]) -> Result<(), Error> {
+    async fn replay(&mut self, changes: &[Event]) -> Result<(), Failure> {
         let operation = |event: &Event| {
             let kv = event.kv.clone().unwrap_or_default();
             match event.r#type() {
@@ -249,8 +250,8 @@ impl Mirror {
                 }),
             }
         };
-        let operations = changes.iter().map(operation).collect();
-        self.destination.write(operations).await?;
+        let operations: Vec<_> = changes.iter().map(operation).collect();
+        self.destination.write(&operations).await?;
         self.total
             .fetch_add(changes.len() as u64, Ordering::Relaxed);
         Ok(())
@@ -276,7 +277,7 @@ async fn read_pages(
     mut request: RangeRequest,
     mut page: RangeResponse,
     pages: backlog::Sender<RangeResponse>,
-) -> Result<(), Error> {
+) -> Result<(), Failure> {
     loop {
         pages.send(&page).await;
         let Some(last) = page.kvs.last().filter(|_| page.more) else {
@@ -285,6 +286,9 @@ async fn read_pages(
         // Continue at the smallest key after it.
         request.key = [last.key_slice(), &[0]].concat().into();
         drop(page);
-        page = source.range(request.clone()).await?;
+        page = source
+            .range(request.clone())
+            .await
+            .map_err(Failure::error)?;
     }
 }

@@ -1,37 +1,120 @@
 //! Destination side of `make-mirror`: writes that are safe to retry after a failover.
 //!
-//! An attempt that was abandoned on a stalled member can still be applied when that member resumes.
-//! Each transaction therefore requires that its keys are unchanged since the last response, which
-//! makes such a late duplicate fail instead of overwriting newer values.
+//! An attempt that was abandoned on a stalled member can still be applied when that member resumes,
+//! and would then undo later changes. Comparing the written keys cannot prevent that, because a
+//! deleted key looks as it did before it was created.
+//!
+//! Each transaction therefore compares the revision of an *anchor*: a key that the mirror has
+//! written earlier. After an abandoned attempt, the mirror gives the anchor a new revision before it
+//! goes on, so that the attempt can never succeed.
+//!
+//! The first write has no anchor, and a user who may not read cannot compare at all. If such a write
+//! is abandoned, the mirror stops at the first change that it could undo.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{RequestOp, TxnRequest};
-use client::{Client, Error, Txn, key};
+use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
+use bytes::Bytes;
+use cli::Failure;
+use client::{Client, Code, Config, Error, Event, Observer, Txn, key};
+
+use crate::connect;
+
+/// Number of keys that are remembered to succeed the anchor when that is deleted.
+const MAX_ANCHORS: usize = 128;
 
 pub(super) struct Writer {
     client: Client,
-    /// The destination's revision in the last response.
-    revision: i64,
+    attempts: Arc<Attempts>,
+    /// Some existing keys that the mirror has written, with their revisions. The first is the anchor.
+    anchors: BTreeMap<Bytes, i64>,
+    /// The keys that an abandoned attempt may still change.
+    doubtful: BTreeMap<Bytes, Doubt>,
     /// Comparisons need read permission, which a mirror's user may lack.
     can_compare: bool,
 }
 
-impl Writer {
-    pub(super) fn new(client: &Client) -> Self {
-        Self {
-            client: client.with_leader().idempotent(),
-            revision: 0,
-            can_compare: true,
+/// What keeps a late attempt from being applied.
+enum Guard {
+    /// The anchor has this revision.
+    Anchor(Bytes, i64),
+    /// No written key has changed after this revision.
+    Unchanged(i64),
+    None,
+}
+
+/// When an abandoned attempt can still change a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    OnceDeleted,
+    Always,
+}
+
+/// Notices the attempts whose outcome is unknown, which the client retries by itself.
+#[derive(Debug)]
+struct Attempts {
+    log: Arc<dyn Observer>,
+    has_abandoned: AtomicBool,
+}
+
+impl Observer for Attempts {
+    fn observe(&self, event: &Event<'_>) {
+        if let Event::AttemptFailed { error, .. } = event
+            && !matches!(
+                error.code,
+                Code::InvalidArgument
+                    | Code::PermissionDenied
+                    | Code::ResourceExhausted
+                    | Code::Unauthenticated
+            )
+        {
+            self.has_abandoned.store(true, Ordering::Relaxed);
         }
+        self.log.observe(event);
+    }
+}
+
+impl Writer {
+    pub(super) async fn connect(mut config: Config) -> Result<Self, Failure> {
+        let attempts = Arc::new(Attempts {
+            log: config.observer,
+            has_abandoned: AtomicBool::new(false),
+        });
+        config.observer = Arc::clone(&attempts) as _;
+        Ok(Self {
+            client: connect::client(config).await?.with_leader().idempotent(),
+            attempts,
+            anchors: BTreeMap::new(),
+            doubtful: BTreeMap::new(),
+            can_compare: true,
+        })
     }
 
     /// Applies puts and deletes atomically.
-    pub(super) async fn write(&mut self, changes: Vec<Request>) -> Result<(), Error> {
+    pub(super) async fn write(&mut self, changes: &[Request]) -> Result<(), Failure> {
+        for (name, is_put) in keys(changes) {
+            let doubt = self.doubtful.get(name);
+            if doubt.is_some_and(|doubt| *doubt == Doubt::Always || !is_put) {
+                return Err(Failure::error(format!(
+                    "cannot change {}: the destination has not responded to an earlier write of this key, which \
+                     could still undo the change; start make-mirror again once all its members are healthy",
+                    go_compat::quote_bytes(name)
+                )));
+            }
+        }
+        self.write_safely(changes).await.map_err(Failure::error)
+    }
+
+    async fn write_safely(&mut self, changes: &[Request]) -> Result<(), Error> {
         while self.can_compare {
-            match self.commit(self.guard(&changes), &changes).await {
+            let guard = self.guard().await?;
+            match self.commit(&guard, changes).await? {
                 Ok(true) => return Ok(()),
                 // Another client or an earlier attempt wrote a key. The source's value still wins.
-                Ok(false) => {}
+                Ok(false) => self.read_anchor().await?,
                 Err(error) => {
                     // The comparisons may also have pushed the request over the size limit.
                     self.can_compare = !error.is(&api::Error::PermissionDenied);
@@ -39,35 +122,132 @@ impl Writer {
                 }
             }
         }
-        match &changes[..] {
-            // A plain put is the smallest request, so whatever fit at the source fits here.
-            [Request::RequestPut(put)] => self.client.put(put.clone()).await.map(drop),
-            _ => self.commit(Txn::new(), &changes).await.map(drop),
+        self.commit(&Guard::None, changes).await?.map(drop)
+    }
+
+    async fn guard(&self) -> Result<Guard, Error> {
+        if let Some((name, revision)) = self.anchors.first_key_value() {
+            return Ok(Guard::Anchor(name.clone(), *revision));
         }
+        // This also waits out an outage with a request that is harmless to abandon.
+        let empty = Txn::new().commit(&self.client).await?;
+        Ok(Guard::Unchanged(revision(empty.header.as_ref())))
     }
 
-    fn guard(&self, changes: &[Request]) -> Txn {
-        let keys = changes.iter().filter_map(|change| match change {
-            Request::RequestPut(put) => Some(put.key.clone()),
-            Request::RequestDeleteRange(delete) => Some(delete.key.clone()),
-            _ => None,
-        });
-        let next = self.revision.saturating_add(1);
-        keys.fold(Txn::new(), |txn, name| {
-            txn.when(key(name).mod_revision().less_than(next))
-        })
+    /// Sends a write, and deals with its abandoned attempts. The inner result is that of the write:
+    /// whether its guard held.
+    async fn commit(
+        &mut self,
+        guard: &Guard,
+        changes: &[Request],
+    ) -> Result<Result<bool, Error>, Error> {
+        self.attempts.has_abandoned.store(false, Ordering::Relaxed);
+        let written = self.send(guard, changes).await;
+        if let Ok(Some(revision)) = written {
+            self.note_written(changes, revision);
+        }
+        if self.attempts.has_abandoned.load(Ordering::Relaxed) {
+            self.fence(guard, changes).await?;
+        }
+        Ok(written.map(|revision| revision.is_some()))
     }
 
-    async fn commit(&mut self, guard: Txn, changes: &[Request]) -> Result<bool, Error> {
+    /// Returns the revision of the write, or `None` if its guard did not hold.
+    async fn send(&self, guard: &Guard, changes: &[Request]) -> Result<Option<i64>, Error> {
+        let compares = match (guard, changes) {
+            // A plain put is the smallest request, so whatever fit at the source fits here.
+            (Guard::None, [Request::RequestPut(put)]) => {
+                let response = self.client.put(put.clone()).await?;
+                return Ok(Some(revision(response.header.as_ref())));
+            }
+            (Guard::None, _) => Vec::new(),
+            (Guard::Anchor(name, at), _) => vec![key(name.clone()).mod_revision().equals(*at)],
+            (Guard::Unchanged(at), _) => keys(changes)
+                .map(|(name, _)| key(name.clone()).mod_revision())
+                .map(|changed| changed.less_than(at.saturating_add(1)))
+                .collect(),
+        };
         let operation = |change: &Request| RequestOp {
             request: Some(change.clone()),
         };
         let request = TxnRequest {
+            compare: compares,
             success: changes.iter().map(operation).collect(),
-            ..guard.into()
+            failure: Vec::new(),
         };
         let response = self.client.txn(request).await?;
-        self.revision = response.header.map_or(0, |header| header.revision);
-        Ok(response.succeeded)
+        let at = revision(response.header.as_ref());
+        Ok(response.succeeded.then_some(at))
     }
+
+    fn note_written(&mut self, changes: &[Request], revision: i64) {
+        for (name, is_put) in keys(changes) {
+            self.anchors.remove(name);
+            if is_put && self.anchors.len() < MAX_ANCHORS {
+                self.anchors.insert(name.clone(), revision);
+            }
+        }
+    }
+
+    /// Makes the abandoned attempts of a write fail, or else notes which keys they can change.
+    async fn fence(&mut self, guard: &Guard, changes: &[Request]) -> Result<(), Error> {
+        let doubt = match guard {
+            Guard::Anchor(name, _) => return self.touch(name).await,
+            Guard::Unchanged(_) => Doubt::OnceDeleted,
+            Guard::None => Doubt::Always,
+        };
+        for (name, _) in keys(changes).filter(|(_, is_put)| *is_put || doubt == Doubt::Always) {
+            let known = self.doubtful.entry(name.clone()).or_insert(doubt);
+            *known = doubt.max(*known);
+        }
+        Ok(())
+    }
+
+    /// Gives a key a new revision. A late attempt of this write changes no value, and creates no key.
+    async fn touch(&mut self, name: &Bytes) -> Result<(), Error> {
+        let request = PutRequest {
+            key: name.clone(),
+            ignore_value: true,
+            ignore_lease: true,
+            ..PutRequest::default()
+        };
+        match self.client.put(request).await {
+            Ok(response) => {
+                let at = revision(response.header.as_ref());
+                self.anchors.insert(name.clone(), at);
+            }
+            // A deletion has ended that revision too.
+            Err(error) if error.is(&api::Error::KeyNotFound) => drop(self.anchors.remove(name)),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Updates the anchor's revision, or passes on to the next anchor if it is gone.
+    async fn read_anchor(&mut self) -> Result<(), Error> {
+        let Some((name, _)) = self.anchors.pop_first() else {
+            return Ok(());
+        };
+        let request = RangeRequest {
+            keys_only: true,
+            ..client::get(name.clone())
+        };
+        if let Some(found) = self.client.range(request).await?.kvs.first() {
+            self.anchors.insert(name, found.mod_revision());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the changed keys, and for each whether it is put rather than deleted.
+fn keys(changes: &[Request]) -> impl Iterator<Item = (&Bytes, bool)> {
+    changes.iter().filter_map(|change| match change {
+        Request::RequestPut(put) => Some((&put.key, true)),
+        Request::RequestDeleteRange(delete) => Some((&delete.key, false)),
+        _ => None,
+    })
+}
+
+fn revision(header: Option<&ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
 }

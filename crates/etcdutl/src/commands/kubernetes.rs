@@ -62,6 +62,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             data_dir: PathBuf::from(data_dir),
             wal_dir: path(call, &WAL_DIR),
             leases: true,
+            hidden: true,
             as_of: as_of(call)?,
             timeout: lock_timeout(call),
             ..MigrateV2::default()

@@ -21,9 +21,10 @@ const OUTPUT: Flag<String> = Flag::text(
     "Write the result to this directory and leave the data directory unchanged",
 )
 .directory();
-const LEASES: Flag<bool> = Flag::switch(
+const LEASES: Flag<bool> = Flag::boolean(
     "leases",
-    "Attach a lease with the remaining TTL to each key that has a TTL; otherwise they never expire",
+    true,
+    "Attach a lease with the remaining TTL to each key that has a TTL; with --leases=false, they never expire",
 );
 pub(super) const AS_OF: Flag<String> = Flag::text(
     "as-of",
@@ -32,9 +33,10 @@ pub(super) const AS_OF: Flag<String> = Flag::text(
      (default: the last timestamp in the WAL)",
 );
 const NO_TTL: Flag<bool> = Flag::switch("no-ttl", "Omit keys that have a TTL");
-const HIDDEN: Flag<bool> = Flag::switch(
+const HIDDEN: Flag<bool> = Flag::boolean(
     "hidden",
-    "Also migrate hidden keys, whose names begin with _",
+    true,
+    "Migrate hidden keys, whose names begin with _; --hidden=false omits them",
 );
 const REPLACE: Flag<bool> = Flag::switch(
     "replace",
@@ -131,12 +133,12 @@ pub(super) fn print(migrated: &Migrated, out: &mut dyn Write) -> std::io::Result
     let notes = [
         (
             migrated.made_permanent,
-            "with a time to live made permanent (--leases preserves the TTL)",
+            "with a time to live made permanent (--leases=false)",
         ),
         (migrated.expired, "with a time to live left out"),
         (
             migrated.hidden,
-            "with a hidden name left out (--hidden migrates them)",
+            "with a hidden name left out (--hidden=false)",
         ),
     ];
     for (number, what) in notes.into_iter().filter(|(number, _)| *number > 0) {

@@ -295,7 +295,7 @@ fn migration_preserves_key_order_and_leases() {
         let dir = unpacked.member("m1");
         let new = unpacked.root().join("new");
         let before = stamps(&dir);
-        ok(&["migrate-v2", text(&dir), "--output", text(&new), "--leases"]);
+        ok(&["migrate-v2", text(&dir), "--output", text(&new)]);
         assert_eq!(stamps(&dir), before, "{name}");
         let server = Server::builder(own::etcd()).data_dir(&new).start().unwrap();
         let tool = server.etcdctl(&etcdctl);
@@ -326,11 +326,11 @@ fn migration_preserves_key_order_and_leases() {
     }
 }
 
-/// Migrates a fresh copy of an archive with leases; returns the tool's output.
-fn migrate_with_leases(name: &str, args: &[&str]) -> String {
+/// Migrates a fresh copy of an archive; returns the tool's output.
+fn migrate_archive(name: &str, args: &[&str]) -> String {
     let unpacked = old::unpack(name);
     let dir = unpacked.member("m1");
-    ok(&[&["migrate-v2", "--leases", text(&dir)], args].concat())
+    ok(&[&["migrate-v2", text(&dir)], args].concat())
 }
 
 /// The expected values are constants, so they cannot depend on when the test runs.
@@ -354,7 +354,7 @@ fn a_migration_does_not_depend_on_the_clock() {
             "077622d25b649021",
         ),
     ] {
-        let output = migrate_with_leases(name, &[]);
+        let output = migrate_archive(name, &[]);
         assert!(line(&output, "Leases").ends_with(time), "{name}: {output}");
         assert_eq!(line(&output, "Hash"), hash, "{name}");
     }
@@ -362,7 +362,7 @@ fn a_migration_does_not_depend_on_the_clock() {
 
 #[test]
 fn the_migration_hash_covers_the_ttls_of_leases() {
-    let at = |time| migrate_with_leases("3.4.15-mixed", &["--as-of", time]);
+    let at = |time| migrate_archive("3.4.15-mixed", &["--as-of", time]);
     let first = at("2026-12-20T00:00:00Z");
     let second = at("2026-12-20T00:00:01Z");
     assert_eq!(line(&first, "Migrated"), line(&second, "Migrated"));

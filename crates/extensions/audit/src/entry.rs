@@ -1,6 +1,7 @@
 //! The audit entry of a call in progress, which becomes a record when the call ends.
 
 use std::any::Any;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use api::{Error, Status, etcdserverpb as pb};
@@ -11,6 +12,7 @@ use primitives::Mutex;
 
 use crate::fields::Fields;
 use crate::policy::{self, Class};
+use crate::queue::Receipt;
 use crate::{AuditLog, subject};
 
 #[derive(Debug)]
@@ -29,6 +31,8 @@ struct Progress {
     /// A transaction that is not in `subject` yet, because its response selects the branch.
     txn: Option<pb::TxnRequest>,
     revision: Option<i64>,
+    /// The final record, if the response waits for it.
+    receipt: Option<Receipt>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +52,7 @@ impl Entry {
             subject: Fields::new(),
             txn: None,
             revision: None,
+            receipt: None,
         });
         Self {
             log,
@@ -102,10 +107,16 @@ impl Entry {
             Some(error) if stage == Stage::Begun || policy::is_rejection(error) => "failed",
             Some(_) => "unknown",
         };
-        self.record(progress, result, error);
+        let record = self.record(progress, result, error);
+        match progress.class {
+            Class::Routine | Class::Read => self.log.queue.push(&record),
+            Class::Write | Class::Privileged => {
+                progress.receipt = self.log.queue.push_urgent(&record);
+            }
+        }
     }
 
-    fn record(&self, progress: &Progress, result: &str, error: Option<&Error>) {
+    fn record(&self, progress: &Progress, result: &str, error: Option<&Error>) -> Fields {
         let mut record = self.log.queue.record(match self.call.method {
             Method::BackupStatus => "BackupStatus",
             Method::BackupNow => "BackupNow",
@@ -132,7 +143,7 @@ impl Entry {
         if let Some(revision) = progress.revision.or_else(current) {
             record.number("revision", revision);
         }
-        self.log.queue.push(&record);
+        record
     }
 }
 
@@ -162,7 +173,7 @@ impl AuditEntry for Entry {
         let may_last = self.call.method.info().kind == Kind::ServerStream
             || matches!(self.call.method, Method::Lock | Method::Campaign);
         if may_last && self.is_selected(progress) {
-            self.record(progress, "started", None);
+            self.log.queue.push(&self.record(progress, "started", None));
         }
     }
 
@@ -182,6 +193,11 @@ impl AuditEntry for Entry {
     fn finish(&self, failure: Option<&Status>) {
         // By its text, because locks and elections replace the code of an error.
         self.end(failure.map(Error::from_status).as_ref());
+    }
+
+    fn written(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>> {
+        let receipt = self.progress.lock().receipt.take()?;
+        Some(Box::pin(self.log.queue.wait_for(receipt)))
     }
 }
 

@@ -2,10 +2,12 @@
 //! call. `docs/operating/audit.md` describes the records.
 //!
 //! The thread that finishes a call formats its record and appends it to a bounded queue. The `audit`
-//! thread writes that queue ten times a second, so a record costs no wake-up and no system call.
+//! thread writes everything that is queued as one batch. The response to a change waits for that
+//! write, so that a killed process loses no record of an acknowledged change.
 //!
-//! Architecture invariant: no request waits for the output. A record has only those fields of a
-//! message that the module `subject` names, so a new field cannot leak a value or a secret.
+//! Architecture invariant: only the `audit` thread touches the output, and a request waits for it
+//! for a bounded time. A record has only those fields of a message that the module `subject` names,
+//! so a new field cannot leak a value or a secret.
 
 mod entry;
 mod fields;

@@ -2,23 +2,20 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use crate::queue::Queue;
+use crate::queue::{Batch, Queue};
 use crate::{AuditLog, Output};
 
-/// Time between two writes, and between the retries of a failed one.
+/// Time between two writes for which no response waits, and between the retries of a failed one.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a stop waits for an output that hangs.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Capacity that a buffer keeps after a burst.
-const KEPT_BUFFER_BYTES: usize = 256 << 10;
 
 /// The running thread. Dropping this writes the remaining records and stops it.
 pub struct Writer {
     queue: Arc<Queue>,
-    stop: Sender<()>,
     /// Receives whether the last records were written.
     flushed: Receiver<bool>,
 }
@@ -27,12 +24,15 @@ impl Writer {
     /// Starts to write the records of `log`.
     pub fn start(log: &AuditLog, mut output: Output) -> io::Result<Self> {
         output.recreate_if_missing()?;
-        let (stop, stopped) = channel();
         let (done, flushed) = channel();
         let queue = Arc::clone(&log.queue);
+        let mut batch = Batch::default();
+        if output.has_partial_line() {
+            batch.lines.push('\n');
+        }
         let flusher = Flusher {
             queue: Arc::clone(&queue),
-            batch: if output.has_partial_line() { "\n" } else { "" }.to_owned(),
+            batch,
             written: 0,
             output,
         };
@@ -42,20 +42,17 @@ impl Writer {
             .name("audit".to_owned())
             .spawn(move || {
                 let _subscriber = tracing::dispatcher::set_default(&subscriber);
-                done.send(flusher.run(&stopped))
+                done.send(flusher.run())
             })?;
-        Ok(Self {
-            queue,
-            stop,
-            flushed,
-        })
+        Ok(Self { queue, flushed })
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
         self.queue.push(&self.queue.record("AuditStopped"));
-        if self.stop.send(()).is_err() || self.flushed.recv_timeout(STOP_TIMEOUT) != Ok(true) {
+        self.queue.close();
+        if self.flushed.recv_timeout(STOP_TIMEOUT) != Ok(true) {
             tracing::warn!("stopped before the last audit records were written");
         }
     }
@@ -64,17 +61,18 @@ impl Drop for Writer {
 struct Flusher {
     queue: Arc<Queue>,
     output: Output,
-    batch: String,
+    batch: Batch,
     /// The length of the prefix of `batch` that the output has.
     written: usize,
 }
 
 impl Flusher {
-    fn run(mut self, stopped: &Receiver<()>) -> bool {
+    fn run(mut self) -> bool {
         let mut was_failing = false;
-        while stopped.recv_timeout(FLUSH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        while self.queue.wait_for_work(FLUSH_INTERVAL) {
             let result = self.flush();
             if let Err(error) = &result {
+                self.queue.fail(&mut self.batch);
                 self.queue.metrics.own.audit_write_failures.inc();
                 if !was_failing {
                     tracing::warn!(%error, "failed to write the audit log; retrying");
@@ -96,22 +94,26 @@ impl Flusher {
     }
 
     fn write_batch(&mut self) -> io::Result<()> {
-        if !self.batch.is_empty() && self.output.recreate_if_missing()? {
+        let lines = self.batch.lines.as_bytes();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        if self.output.recreate_if_missing()? {
             tracing::warn!("the audit log was deleted or moved; continuing in a new file");
             // The old file may have ended within a line.
-            let written = &self.batch.as_bytes()[..self.written];
-            let line_end = written.iter().rposition(|&byte| byte == b'\n');
+            let line_end = lines[..self.written]
+                .iter()
+                .rposition(|&byte| byte == b'\n');
             self.written = line_end.map_or(0, |end| end + 1);
         }
-        while self.written < self.batch.len() {
-            match self.output.write(&self.batch.as_bytes()[self.written..])? {
+        while self.written < lines.len() {
+            match self.output.write(&lines[self.written..])? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 length => self.written += length,
             }
         }
         self.written = 0;
-        self.batch.clear();
-        self.batch.shrink_to(KEPT_BUFFER_BYTES);
+        self.queue.complete(&mut self.batch);
         Ok(())
     }
 }

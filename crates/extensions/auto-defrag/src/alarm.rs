@@ -16,7 +16,8 @@ pub(super) async fn run(defrag: Arc<AutoDefrag>) {
     let member = &defrag.member;
     let mut logged = None;
     while !member.is_stopping() {
-        member.runtime.sleep(defrag.policy.interval).await;
+        let delay = defrag.hurried(defrag.policy.interval);
+        defrag.rest(&defrag.signals.disarm, delay).await;
         if !member.has_no_space() || !member.is_published() {
             logged = None;
             continue;

@@ -106,7 +106,9 @@ impl NoSpaceCompaction {
                 tracing::warn!(reason, %retention, "cannot compact to end the NOSPACE alarm yet");
                 logged = Some(reason);
             }
-            member.runtime.sleep(interval).await;
+            let delay = self.space.hurried(interval).max(MIN_CHECK_INTERVAL);
+            let signal = &self.space.signals.compact;
+            self.space.rest(signal, delay.min(interval)).await;
         }
     }
 
@@ -130,7 +132,7 @@ impl NoSpaceCompaction {
         let term = member.raft_status().term;
         let compacted = store.compact_revision();
         // The sizes mean nothing until the last compaction has finished.
-        if store.finished_compaction() < compacted {
+        if self.space.is_compacting() {
             return Ok(());
         }
         let full = self.full_members().await;

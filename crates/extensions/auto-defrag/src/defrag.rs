@@ -13,7 +13,8 @@ use crate::{AutoDefrag, Rewrite};
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// Number of consecutive failed health checks that abort a copy.
 const MAX_FAILED_CHECKS: u32 = 3;
-/// The backoff after a failure doubles from two check intervals up to 2 to the power of this.
+/// The backoff after a failure doubles from two check intervals up to 2 to the power of this. During
+/// NOSPACE, an interval counts as at most [`MAX_PAUSE`].
 const MAX_BACKOFF_DOUBLINGS: u32 = 6;
 /// How often, and at what interval, the member checks whether its long readers have finished before
 /// it postpones a defragmentation. The scrubber, for example, reads only for milliseconds.
@@ -35,10 +36,10 @@ pub(super) async fn run(defrag: Arc<AutoDefrag>) {
     let member = &defrag.member;
     let interval = defrag.policy.interval;
     let mut attempts = Attempts::default();
-    let mut delay = interval;
+    let mut retry_delay = None;
     while !member.is_stopping() {
-        member.runtime.sleep(delay).await;
-        delay = interval;
+        let delay = retry_delay.take().unwrap_or(defrag.hurried(interval));
+        defrag.rest(&defrag.signals.defrag, delay).await;
         if !member.is_published() || !defrag.is_due() {
             attempts.due_since = None;
             attempts.logged = None;
@@ -46,13 +47,17 @@ pub(super) async fn run(defrag: Arc<AutoDefrag>) {
         }
         let now = member.runtime.now();
         let waited = now - *attempts.due_since.get_or_insert(now);
+        // A copy would suspend the compaction, and keep the records that it is about to delete.
+        if member.has_no_space() && defrag.is_compacting() && waited < interval {
+            continue;
+        }
         let outcome = defrag.take_turn(waited, &mut attempts).await;
         defrag.state().turn = Turn::Idle;
         let Err(obstacle) = outcome else {
             continue;
         };
         if matches!(obstacle, Obstacle::Queued(_)) {
-            delay = defrag.retry_delay();
+            retry_delay = Some(defrag.retry_delay());
         }
         if attempts.logged.as_ref() != Some(&obstacle) {
             tracing::info!(reason = %obstacle, "postponed automatic defragmentation");
@@ -90,8 +95,11 @@ impl AutoDefrag {
                 self.back_off(attempts.failures, &error);
             }
         }
-        // Let the disk and the page cache settle before the next member starts.
-        self.member.runtime.sleep(self.pause()).await;
+        // Let the disk and the page cache settle before the next member starts, unless the
+        // cluster's writes wait for that member.
+        if !self.member.has_no_space() {
+            self.rest(&self.signals.defrag, self.pause()).await;
+        }
         Ok(())
     }
 
@@ -105,9 +113,16 @@ impl AutoDefrag {
             self.member.runtime.sleep(READER_CHECK_INTERVAL).await;
         }
         // The member is not due until its next check, so that the leader does not wait for it.
-        let next_check = self.member.runtime.now().checked_add(self.policy.interval);
+        let delay = self.hurried(self.policy.interval);
+        let next_check = self.member.runtime.now().checked_add(delay);
         self.state().backoff_until = next_check;
         Err(Obstacle::LongReader)
+    }
+
+    /// Returns whether a compaction has yet to finish its deletions.
+    pub(super) fn is_compacting(&self) -> bool {
+        let store = &self.storage.store;
+        store.finished_compaction() < store.compact_revision()
     }
 
     fn pause(&self) -> Duration {
@@ -123,7 +138,7 @@ impl AutoDefrag {
             .iter()
             .filter(|peer| peer.id < self.member.id)
             .count();
-        self.pause() * (4 + lower_ids as u32) / 4
+        self.hurried(self.pause()) * (4 + lower_ids as u32) / 4
     }
 
     fn log_start(&self) {
@@ -158,7 +173,12 @@ impl AutoDefrag {
     fn back_off(&self, failures: u32, error: &str) {
         self.member.metrics.own.auto_defrag_failures.inc();
         let factor = 1 << failures.min(MAX_BACKOFF_DOUBLINGS);
-        let delay = self.policy.interval.saturating_mul(factor);
+        let unit = if self.member.has_no_space() {
+            self.policy.interval.min(MAX_PAUSE)
+        } else {
+            self.policy.interval
+        };
+        let delay = unit.saturating_mul(factor);
         tracing::warn!(error, "retry-in" = %GoDuration(delay), "automatic defragmentation failed");
         self.state().backoff_until = self.member.runtime.now().checked_add(delay);
     }

@@ -5,6 +5,7 @@
 //! * `defrag` takes the turn and rewrites the file; `turn` decides whether a member may.
 //! * `compact` discards old history during NOSPACE.
 //! * `alarm` disarms NOSPACE.
+//! * `pace` lets these steps follow each other without delay during NOSPACE.
 //! * `growth` warns before the quota is reached.
 //! * `report` exchanges sizes and claims with the peers.
 
@@ -15,6 +16,7 @@ mod alarm;
 mod compact;
 mod defrag;
 mod growth;
+mod pace;
 mod peaks;
 mod report;
 mod turn;
@@ -34,6 +36,7 @@ pub use growth::GrowthWarning;
 pub use report::{METRICS_ROUTE, SPACE_ROUTE, SpaceReport};
 pub use turn::Turn;
 
+use pace::Signals;
 use peaks::Peaks;
 
 /// Share of its quota below which a database is safe from NOSPACE.
@@ -82,6 +85,7 @@ pub struct AutoDefrag {
     peers: Peers,
     defragmenter: Defragmenter,
     alarms: AlarmControl,
+    signals: Signals,
     state: Mutex<State>,
 }
 
@@ -92,6 +96,8 @@ struct State {
     /// No attempt is made before this time, because the last one failed or found a long reader.
     backoff_until: Option<Instant>,
     last_rewrite: Option<Rewrite>,
+    /// The member's uptime at its last step of a recovery from NOSPACE.
+    last_step: Duration,
     /// Whether a snapshot was installed since the last growth sample.
     is_replaced: bool,
     warning: Option<GrowthWarning>,
@@ -122,6 +128,7 @@ impl AutoDefrag {
             turn: Turn::Idle,
             backoff_until: None,
             last_rewrite: None,
+            last_step: Duration::ZERO,
             is_replaced: false,
             warning: None,
         };
@@ -132,6 +139,7 @@ impl AutoDefrag {
             peers,
             defragmenter,
             alarms,
+            signals: Signals::default(),
             state: Mutex::new(state),
         }
     }
@@ -246,24 +254,35 @@ impl Extension for AutoDefrag {
         Box::pin(async { routes::protobuf(self.report().encode_to_vec()) })
     }
 
+    fn no_space_began(&self) {
+        // An earlier attempt may have failed for lack of the disk reserve, which an alarm waives.
+        self.state().backoff_until = None;
+        self.note_step();
+    }
+
     fn compacted(&self) {
         let mut state = self.state();
         let peaks = &mut state.peaks;
         let file = &self.storage.file;
         peaks.observe(file.take_peak_in_use());
         peaks.on_compaction(file.size_in_use());
+        drop(state);
+        self.note_step();
     }
 
     fn defragmented(&self) {
         // A peak above the new size would hide the growth from here on.
         self.storage.file.take_peak_in_use();
         self.state().peaks.forget(self.storage.file.size());
+        self.note_step();
     }
 
     fn database_replaced(&self) {
         let mut state = self.state();
         state.is_replaced = true;
         state.last_rewrite = None;
+        drop(state);
+        self.note_step();
     }
 }
 

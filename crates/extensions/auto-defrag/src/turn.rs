@@ -113,8 +113,12 @@ impl AutoDefrag {
         let reports = self.survey_health().await?;
         let policy = &self.policy;
         let is_leader = self.member.is_leader();
+        // During an alarm, a follower that would help to end it is due already.
+        let has_grace = !self.member.has_no_space();
         let goes_first = |peer: &&SpaceReport| {
-            peer.has_turn || is_leader && precedes_leader(peer, policy, compacted, waited)
+            let precedes_leader = precedes_leader(peer, compacted, waited)
+                || has_grace && may_become_due(peer, policy, waited);
+            peer.has_turn || is_leader && precedes_leader
         };
         match reports.iter().find(goes_first) {
             Some(peer) => Err(Obstacle::Queued(peer.id)),
@@ -126,19 +130,18 @@ impl AutoDefrag {
 
 /// Returns whether a leader that has finished the compaction at `compacted`, and has been due for
 /// `waited`, must wait for `peer`.
-fn precedes_leader(
-    peer: &SpaceReport,
-    policy: &DefragPolicy,
-    compacted: i64,
-    waited: Duration,
-) -> bool {
-    // Members notice at slightly different times that they are due.
-    let grace =
-        Duration::from_millis(peer.interval_millis).saturating_mul(FOLLOWER_GRACE_INTERVALS);
-    let may_become_due = waited < grace && policy.is_oversized(peer.size, peer.in_use);
+fn precedes_leader(peer: &SpaceReport, compacted: i64, waited: Duration) -> bool {
     let is_compacting =
         peer.interval_millis > 0 && peer.compacted < compacted && waited < MAX_COMPACTION_WAIT;
-    peer.is_due || may_become_due || is_compacting
+    peer.is_due || is_compacting
+}
+
+/// Returns whether a leader that has been due for `waited` still expects `peer` to become due.
+/// Members notice that at slightly different times.
+fn may_become_due(peer: &SpaceReport, policy: &DefragPolicy, waited: Duration) -> bool {
+    let grace =
+        Duration::from_millis(peer.interval_millis).saturating_mul(FOLLOWER_GRACE_INTERVALS);
+    waited < grace && policy.is_oversized(peer.size, peer.in_use)
 }
 
 #[cfg(test)]
@@ -154,8 +157,10 @@ mod tests {
             size_factor: 2.0,
             min_gain_bytes: 100,
         };
-        let waits =
-            |peer, seconds| precedes_leader(&peer, &policy, 7, Duration::from_secs(seconds));
+        let waits = |peer, seconds| {
+            let waited = Duration::from_secs(seconds);
+            precedes_leader(&peer, 7, waited) || may_become_due(&peer, &policy, waited)
+        };
         let done = SpaceReport {
             size: 1000,
             in_use: 900,

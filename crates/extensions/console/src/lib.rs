@@ -161,7 +161,7 @@ impl<F: Frontend> Console<F> {
         };
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
         let response = response.unwrap_or_else(|_| Err(::api::Error::Timeout.into()));
-        audit.finish(&response);
+        audit.finish(&response).await;
         Ok(reply::json(response?.to_string()))
     }
 

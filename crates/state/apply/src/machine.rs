@@ -78,6 +78,8 @@ pub struct Applied {
 pub enum Effect {
     /// The database exceeds its quota and no NOSPACE alarm is active: propose one for this member.
     RaiseNoSpace,
+    /// The entry has activated NOSPACE, which no member had before.
+    NoSpaceBegan,
     /// The cluster version was set. Lowering it requires an immediate disk snapshot.
     ClusterVersion(membership::VersionChange),
 }
@@ -372,6 +374,7 @@ impl StateMachine {
         // only turns the response into an error.
         let cost = Quota::cost(&op);
         let available = self.kv.store().admits(&self.backend, cost);
+        let was_full = self.alarms.any(pb::AlarmType::Nospace);
         let mut result = self.dispatch(op, has_waiter, now);
         match result {
             Err(error @ api::Error::Other { .. }) => return Err(Fatal::Store(error)),
@@ -381,11 +384,14 @@ impl StateMachine {
         if !available && result.is_ok() {
             result = Err(api::Error::NoSpace);
         }
-        let raise =
-            matches!(result, Err(api::Error::NoSpace)) && !self.alarms.any(pb::AlarmType::Nospace);
+        let effect = if self.alarms.any(pb::AlarmType::Nospace) {
+            (!was_full).then_some(Effect::NoSpaceBegan)
+        } else {
+            matches!(result, Err(api::Error::NoSpace)).then_some(Effect::RaiseNoSpace)
+        };
         Ok(Applied {
             result: Some(result),
-            effect: raise.then_some(Effect::RaiseNoSpace),
+            effect,
         })
     }
 

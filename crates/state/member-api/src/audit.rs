@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use crate::Caller;
@@ -49,4 +50,8 @@ pub trait AuditEntry: Debug + Send + Sync {
 
     /// Ends the call. Only the first result counts.
     fn finish(&self, failure: Option<&api::Status>);
+
+    /// Returns what the response of a finished call must wait for, if anything. That completes once
+    /// the operating system has the call's record, or after a short time if the output hangs.
+    fn written(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>>;
 }

@@ -72,7 +72,7 @@ impl RunningServer {
             seed,
         } = Prepared::open(configured, options, events, abort)?;
         let (record, stand_in) = auto_join.unzip();
-        let tracing = telemetry::start_tracing(&config, &metrics)?;
+        let tracing = telemetry::start_tracing(&config, &metrics);
         let inputs = Inputs {
             config: &config,
             dialer: &ports.dialer,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bootstrap::StartError;
 use config::Config;
 use frontend::http::{DebugOptions, PPROF};
 use metrics::Metrics;
@@ -41,14 +40,12 @@ pub(super) fn metrics(config: &Config, boot: &bootstrap::Boot) -> Arc<Metrics> {
     Arc::new(metrics)
 }
 
-/// Starts distributed tracing if it is enabled (`--distributed-tracing-*`).
-pub(super) fn start_tracing(
-    config: &Config,
-    metrics: &Arc<Metrics>,
-) -> Result<Option<Tracing>, StartError> {
+/// Starts distributed tracing if it is enabled (`--distributed-tracing-*`). The member serves
+/// without it if that fails.
+pub(super) fn start_tracing(config: &Config, metrics: &Arc<Metrics>) -> Option<Tracing> {
     let options = &config.tracing;
     if !options.enabled {
-        return Ok(None);
+        return None;
     }
     let config = otlp::Config {
         address: options.address.clone(),
@@ -57,10 +54,16 @@ pub(super) fn start_tracing(
         per_million: u32::try_from(options.sampling_rate).unwrap_or(0),
     };
     let observer = Arc::new(SpanObserver(Arc::clone(metrics)));
-    let started = otlp::Tracer::start(&config, observer)
-        .map_err(|error| StartError::Failed(error.to_string()))?;
-    tracing::info!("distributed tracing setup enabled");
-    Ok(Some(started))
+    let started = otlp::Tracer::start(&config, observer);
+    match &started {
+        Ok(_) => tracing::info!("distributed tracing setup enabled"),
+        Err(error) => tracing::warn!(
+            "distributed-tracing-address" = config.address,
+            %error,
+            "failed to set up distributed tracing; no spans are exported"
+        ),
+    }
+    started.ok()
 }
 
 /// Counts exported and dropped spans.

@@ -163,8 +163,8 @@ fn rewrite(
         // After a compaction, the pages in use can be mostly empty.
         check_room(shared, mode, record_bytes(shared)?)?;
     }
-    let mut options = shared.config.bbolt.clone();
-    options.page_size = shared.handle().page_size();
+    // As in etcd, the new file has this host's page size, wherever the old one came from.
+    let options = shared.config.bbolt.clone();
     failpoint::fail!(defragOpenFileError => |error| Error::io(path, error));
     let target = bbolt::Db::open(shared.fs.clone(), path, options)?;
     let mut copy = Copier {

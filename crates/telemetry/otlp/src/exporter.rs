@@ -6,21 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Event};
-use http::uri::Authority;
 use primitives::Mutex;
 use prost::Message as _;
 use tokio::sync::{OnceCell, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::message::{Attribute, ExportRequest, Resource, ResourceSpans, Scope, ScopeSpans, Span};
+use crate::target::Target;
+use crate::variables::Variables;
 use crate::{Config, Observer};
 
-/// Maximum number of spans per export request.
-const MAX_BATCH_SPANS: usize = 512;
-/// Maximum time that a span waits for its batch to fill.
-const BATCH_DELAY: Duration = Duration::from_secs(5);
-/// Timeout of one export request.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum attempts per export request, and the initial backoff, which doubles after each failure.
 const MAX_ATTEMPTS: u32 = 3;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
@@ -51,6 +46,7 @@ pub(crate) struct Exporter {
     config: client::Config,
     client: OnceCell<Client>,
     resource: Resource,
+    variables: Variables,
     observer: Arc<dyn Observer>,
     /// The request in flight, and its number of spans.
     message: Option<(Bytes, usize)>,
@@ -58,14 +54,15 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    pub fn new(config: &Config, observer: Arc<dyn Observer>) -> io::Result<Self> {
-        Authority::try_from(&*config.address).map_err(io::Error::other)?;
-        let mut attributes = Vec::new();
-        if !config.instance_id.is_empty() {
-            attributes.push(Attribute::new("service.instance.id", &*config.instance_id));
-        }
-        attributes.push(Attribute::new("service.name", &*config.service_name));
-        let mut collector = client::Config::new([format!("http://{}", config.address)]);
+    pub fn new(
+        config: &Config,
+        variables: Variables,
+        observer: Arc<dyn Observer>,
+    ) -> io::Result<Self> {
+        let advice =
+            "the address is not a gRPC target, such as HOST:PORT, dns:///HOST:PORT or unix:///PATH";
+        let target = Target::parse(&config.address).ok_or_else(|| io::Error::other(advice))?;
+        let mut collector = target.client_config(variables.tls.clone());
         collector.max_attempts = 1;
         collector.max_send_bytes = usize::MAX;
         let cause = Arc::<LastConnectError>::default();
@@ -74,7 +71,8 @@ impl Exporter {
             cause,
             config: collector,
             client: OnceCell::new(),
-            resource: Resource { attributes },
+            resource: resource(config, &variables),
+            variables,
             observer,
             message: None,
             last_warning: None,
@@ -89,9 +87,9 @@ impl Exporter {
         mut stop: oneshot::Receiver<()>,
         flush_timeout: Duration,
     ) {
-        let mut batch = Vec::with_capacity(MAX_BATCH_SPANS);
+        let mut batch = Vec::new();
         let work = async {
-            while !collect(&mut spans, &mut batch).await {
+            while !collect(&mut spans, &mut batch, &self.variables).await {
                 self.send(&mut batch).await;
             }
             self.send(&mut batch).await;
@@ -106,7 +104,7 @@ impl Exporter {
             self.finish().await;
             while let Ok(span) = spans.try_recv() {
                 batch.push(*span);
-                if batch.len() == MAX_BATCH_SPANS {
+                if batch.len() >= self.variables.batch_spans {
                     self.send(&mut batch).await;
                 }
             }
@@ -122,6 +120,9 @@ impl Exporter {
             return;
         }
         let count = batch.len();
+        for span in &mut *batch {
+            self.variables.limit(span);
+        }
         let message = ExportRequest {
             resources: vec![ResourceSpans {
                 resource: Some(self.resource.clone()),
@@ -170,7 +171,8 @@ impl Exporter {
         let client = self.client.get_or_try_init(connect).await?;
         // Ignore the response, which only reports how many spans the collector rejected.
         client
-            .with_timeout(EXPORT_TIMEOUT)
+            .with_timeout(self.variables.timeout)
+            .with_headers(self.variables.headers.clone())
             .relay(EXPORT_METHOD, message)
             .await?;
         Ok(())
@@ -185,17 +187,36 @@ impl Exporter {
     }
 }
 
+/// Describes the member. The flags override the variables.
+fn resource(config: &Config, variables: &Variables) -> Resource {
+    let mut all = variables.resource.clone();
+    all.insert("service.name".to_owned(), config.service_name.clone());
+    if !config.instance_id.is_empty() {
+        all.insert("service.instance.id".to_owned(), config.instance_id.clone());
+    }
+    let attributes = all
+        .into_iter()
+        .map(|(key, value)| Attribute::new(&key, value));
+    Resource {
+        attributes: attributes.collect(),
+    }
+}
+
 /// Collects spans until the batch is full or its first span has waited long enough. Returns true if
 /// the queue is closed.
-async fn collect(spans: &mut mpsc::Receiver<Box<Span>>, batch: &mut Vec<Span>) -> bool {
+async fn collect(
+    spans: &mut mpsc::Receiver<Box<Span>>,
+    batch: &mut Vec<Span>,
+    variables: &Variables,
+) -> bool {
     if batch.is_empty() {
         match spans.recv().await {
             Some(first) => batch.push(*first),
             None => return true,
         }
     }
-    let until = Instant::now() + BATCH_DELAY;
-    while batch.len() < MAX_BATCH_SPANS {
+    let until = Instant::now() + variables.batch_delay;
+    while batch.len() < variables.batch_spans {
         tokio::select! {
             next = spans.recv() => match next {
                 Some(span) => batch.push(*span),

@@ -15,7 +15,9 @@ mod context;
 mod exporter;
 pub mod message;
 mod span;
+mod target;
 mod tracer;
+mod variables;
 
 pub use context::Parent;
 pub use message::Value;

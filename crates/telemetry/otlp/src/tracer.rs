@@ -10,10 +10,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::exporter::Exporter;
 use crate::message;
+use crate::variables::Variables;
 use crate::{Parent, Span};
 
-/// Capacity of the export queue. Further spans are dropped.
-const QUEUE_CAPACITY: usize = 2048;
 /// Timeout for exporting the remaining spans at shutdown.
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const MILLION: u32 = 1_000_000;
@@ -21,7 +20,7 @@ const MILLION: u32 = 1_000_000;
 /// Exporter and sampling configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `host:port` of the collector.
+    /// The collector, as a gRPC target.
     pub address: String,
     /// `service.name` of all spans.
     pub service_name: String,
@@ -57,17 +56,19 @@ pub struct ExporterHandle {
 }
 
 impl Tracer {
-    /// Starts the exporter thread. The collector does not have to be reachable yet.
+    /// Starts the exporter thread, with the `OTEL_*` variables of this process. The collector does
+    /// not have to be reachable yet.
     pub fn start(
         config: &Config,
         observer: Arc<dyn Observer>,
     ) -> io::Result<(Arc<Self>, ExporterHandle)> {
-        let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
+        let variables = Variables::read();
+        let (queue, spans) = mpsc::channel(variables.queue_spans);
+        let exporter = Exporter::new(config, variables, Arc::clone(&observer))?;
         let (stop, stopped) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let exporter = Exporter::new(config, Arc::clone(&observer))?;
         let thread = threads::spawn("tracing", move || {
             runtime.block_on(exporter.run(spans, stopped, SHUTDOWN_FLUSH_TIMEOUT));
         })?;

@@ -140,16 +140,18 @@ impl ClientTls {
     }
 
     /// Performs the handshake within [`HANDSHAKE_TIMEOUT`]. `host` is the dialed host without a
-    /// port: a name or an IP address, optionally in brackets.
+    /// port: a name or an IP address, optionally in brackets. It may be empty if the server's
+    /// certificate is not verified.
     pub async fn connect<IO>(&self, io: IO, host: &str) -> Result<ClientStream<IO>, HandshakeError>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let host = self.0.options.server_name.as_deref().unwrap_or(host);
         let dialed = DialedHost::new(host);
-        if dialed.is_empty() {
-            let text = format!("tls: invalid server name {}", go_compat::quote(host));
-            return Err(HandshakeError(text));
+        if dialed.is_empty() && !matches!(self.0.trust, TrustSource::SkipVerify) {
+            let text =
+                "tls: either ServerName or InsecureSkipVerify must be specified in the tls.Config";
+            return Err(HandshakeError(text.to_owned()));
         }
         let name = dialed.server_name();
         let (config, verifier) = self

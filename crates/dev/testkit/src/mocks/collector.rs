@@ -16,8 +16,8 @@ use primitives::Mutex;
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 
-/// Export requests in order of arrival.
-type Received = Arc<Mutex<Vec<ExportRequest>>>;
+/// Export requests and their metadata, in order of arrival.
+type Received = Arc<Mutex<Vec<(ExportRequest, HeaderMap)>>>;
 
 /// Size of the gRPC message prefix: compression flag and length.
 const GRPC_PREFIX_BYTES: usize = 5;
@@ -73,7 +73,15 @@ impl Collector {
 
     fn received(&self) -> Vec<ExportRequest> {
         let received = self.received.lock();
-        received.clone()
+        received
+            .iter()
+            .map(|(request, _)| request.clone())
+            .collect()
+    }
+
+    /// Returns the value of a header in the latest request.
+    pub fn header(&self, name: &str) -> Option<HeaderValue> {
+        self.received.lock().last()?.1.get(name).cloned()
     }
 
     /// Returns all spans received so far.
@@ -133,12 +141,13 @@ async fn export(
 ) -> Result<Response<impl Body<Data = Bytes, Error = Infallible>>, Infallible> {
     let path = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
     assert_eq!(request.uri().path(), path);
+    let headers = request.headers().clone();
     // Ignore a request that was aborted midway: the exporter retries it.
     if let Ok(body) = request.into_body().collect().await {
         let message = body.to_bytes().slice(GRPC_PREFIX_BYTES..);
         let message = ExportRequest::decode(message).expect("a valid export request");
         let mut received = received.lock();
-        received.push(message);
+        received.push((message, headers));
     }
     let status = HeaderName::from_static("grpc-status");
     let trailers = HeaderMap::from_iter([(status, HeaderValue::from_static("0"))]);

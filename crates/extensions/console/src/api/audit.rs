@@ -60,7 +60,8 @@ impl Audit {
         Ok(request)
     }
 
-    pub fn finish(&self, response: &Response) {
+    /// Records the result, and waits until the response may be sent.
+    pub async fn finish(&self, response: &Response) {
         let Some(entry) = &self.0 else { return };
         if let Some(revision) = response
             .as_ref()
@@ -73,6 +74,9 @@ impl Audit {
             });
         }
         entry.finish(response.as_ref().err().map(Failure::redacted).as_ref());
+        if let Some(written) = entry.written() {
+            written.await;
+        }
     }
 }
 

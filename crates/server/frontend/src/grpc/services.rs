@@ -290,7 +290,11 @@ impl<F: Frontend> Services<F> {
             timeout => Box::pin(with_timeout(timeout, work(&mut call, &tally))).await,
         };
         self.log_if_slow(&call, &tally, Instant::now());
-        finish(result, &tally)
+        let response = finish(result, &tally);
+        if let Some(written) = tally.audit_entry.as_deref().and_then(AuditEntry::written) {
+            written.await;
+        }
+        response
     }
 
     /// Starts an audit entry, if the audit log is on.

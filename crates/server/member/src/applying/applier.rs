@@ -498,6 +498,7 @@ impl MemberHost<'_> {
                 );
                 self.member.request_no_space_alarm();
             }
+            Effect::NoSpaceBegan => self.member.extensions.notify(Extension::no_space_began),
             Effect::ClusterVersion(change) => {
                 if change.from != Some(change.to) {
                     tracing::info!(

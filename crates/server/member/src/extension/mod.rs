@@ -55,6 +55,9 @@ pub trait Extension: Send + Sync + 'static {
         Box::pin(std::future::ready(routes::not_found()))
     }
 
+    /// Called when an applied entry has begun a NOSPACE alarm.
+    fn no_space_began(&self) {}
+
     /// Called when a compaction has finished its deletions.
     fn compacted(&self) {}
 

@@ -42,6 +42,35 @@ fn check_file(dir: &std::path::Path) {
 }
 
 #[test]
+fn defrag_writes_the_page_size_of_the_host() {
+    let page_size = |dir: &std::path::Path| {
+        let db = bbolt::Db::open(real(), &dir.join("db"), bbolt::Options::default());
+        db.unwrap().page_size()
+    };
+    let native = page_size(tempfile::tempdir().unwrap().path());
+    for foreign in [native / 4, native * 16] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut elsewhere = config(dir.path());
+        elsewhere.bbolt.page_size = foreign;
+        drop(backend::open(real(), elsewhere).unwrap());
+        assert_eq!(page_size(dir.path()), foreign);
+
+        let (backend, mut writer) = open(dir.path());
+        fill(&mut writer, 1, 500);
+        backend.flush().unwrap();
+        backend.defrag().unwrap();
+        fill(&mut writer, 501, 600);
+        backend.flush().unwrap();
+        let before = content(&backend);
+        assert_eq!(before.len(), 600);
+        drop((writer, backend));
+        assert_eq!(page_size(dir.path()), native);
+        check_file(dir.path());
+        assert!(content(&open(dir.path()).0) == before);
+    }
+}
+
+#[test]
 fn defrag_leaves_no_holes_between_large_values() {
     let dir = tempfile::tempdir().unwrap();
     let (backend, mut writer) = open(dir.path());

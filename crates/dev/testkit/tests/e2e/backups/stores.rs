@@ -20,6 +20,13 @@ use super::{Backup, back_up, ctl};
 
 /// Number of entries in a page of a listing.
 const PAGE_ENTRIES: usize = 3;
+/// How often a busy store refuses a request. No other failure gets that many attempts.
+const SLOW_DOWNS: usize = 7;
+/// A response of STS.
+const TEMPORARY_KEY: &str = "<Response><AssumeRoleWithWebIdentityResult><Credentials>\
+    <AccessKeyId>id</AccessKeyId><SecretAccessKey>secret</SecretAccessKey>\
+    <SessionToken>session</SessionToken><Expiration>2099-01-01T00:00:00Z</Expiration>\
+    </Credentials></AssumeRoleWithWebIdentityResult></Response>";
 
 /// An endpoint with only the first version of the listing API.
 #[derive(Default)]
@@ -28,6 +35,12 @@ struct Gateway {
     /// The delay of each response, in seconds.
     delay: AtomicU64,
     ignores_marker: AtomicBool,
+    /// The next request that begins like this, as in `GET /backups?`, makes the store busy.
+    slows_at: Mutex<Option<&'static str>>,
+    /// The target of that request, and how often it is still refused.
+    slowed: Mutex<(String, usize)>,
+    /// The queries that the gateway has received as STS.
+    exchanges: Mutex<Vec<String>>,
 }
 
 impl Gateway {
@@ -66,6 +79,15 @@ impl Gateway {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         tokio::time::sleep(Duration::from_secs(self.delay.load(Ordering::SeqCst))).await;
+        if self.is_busy(&format!("{} {}", head.method, head.uri)) {
+            let body = Full::from("<Error><Code>SlowDown</Code></Error>");
+            return Ok(Response::builder().status(503).body(body).unwrap());
+        }
+        if head.method == Method::POST {
+            let query = head.uri.query().unwrap().to_owned();
+            self.exchanges.lock().unwrap().push(query);
+            return Ok(Response::new(Full::from(TEMPORARY_KEY)));
+        }
         let path = head.uri.path().strip_prefix("/backups").unwrap();
         let key = path.trim_start_matches('/').to_owned();
         let mut objects = self.objects.lock().unwrap();
@@ -79,6 +101,20 @@ impl Gateway {
         let response = Response::builder().status(if is_missing { 404 } else { 200 });
         let body = Full::new(content.unwrap_or_default());
         Ok(response.header("etag", "\"0\"").body(body).unwrap())
+    }
+
+    fn is_busy(&self, request: &str) -> bool {
+        let mut slowed = self.slowed.lock().unwrap();
+        let mut slows_at = self.slows_at.lock().unwrap();
+        if slows_at
+            .take_if(|start| request.starts_with(*start))
+            .is_some()
+        {
+            *slowed = (request.to_owned(), SLOW_DOWNS);
+        }
+        let is_busy = slowed.0 == request && slowed.1 > 0;
+        slowed.1 -= usize::from(is_busy);
+        is_busy
     }
 
     fn list(&self, objects: &BTreeMap<String, Bytes>, query: &str) -> String {
@@ -144,6 +180,70 @@ async fn old_listings_are_continued_or_fail_and_foreign_keys_are_ignored() {
     gateway.ignores_marker.store(true, Ordering::SeqCst);
     backup.fails("restore", &["--output=out.db"], "truncated");
     backup.fails("verify", &[], "truncated");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_request_outlasts_a_busy_store() {
+    let outlasts = async |request: &'static str| {
+        let (gateway, port) = Gateway::default().start(None).await;
+        tokio::task::spawn_blocking(move || {
+            let backup = Backup::bucket(s3::environment(port));
+            let slow_down = || *gateway.slows_at.lock().unwrap() = Some(request);
+            let mut server = backup.member().start().unwrap();
+            back_up(&server, &[]);
+            if request.starts_with("PUT") {
+                slow_down();
+                ctl(&server).ok(&["put", "k", "v"]);
+                back_up(&server, &[]);
+                assert!(!server.log().contains("SlowDown"), "{}", server.log());
+            } else {
+                server.stop();
+                slow_down();
+                backup.run("restore", &["--output=out.db"]).ok();
+            }
+            assert_eq!(*gateway.slows_at.lock().unwrap(), None, "{request}");
+        })
+        .await
+        .unwrap();
+    };
+    let requests = ["GET /backups?", "GET /backups/", "PUT /backups/"];
+    futures_util::future::join_all(requests.map(outlasts)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sts_is_asked_at_its_own_endpoint_or_else_at_the_common_one() {
+    let (common, port) = Gateway::default().start(None).await;
+    let (sts, sts_port) = Gateway::default().start(None).await;
+    let mut backup = Backup::bucket(s3::environment(port));
+    back_up(&backup.member().start().unwrap(), &[]);
+    std::fs::write(backup.path("token"), "identity").unwrap();
+    for (name, value) in [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_SECRET_ACCESS_KEY", ""),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"),
+        ("AWS_ROLE_ARN", "role"),
+        // A request for AWS's own endpoint would end at the gateway too.
+        ("HTTPS_PROXY", &format!("http://127.0.0.1:{port}")),
+        ("NO_PROXY", "127.0.0.1"),
+    ] {
+        set(&mut backup, name, value);
+    }
+    let was_asked = |gateway: &Gateway| {
+        let queries = std::mem::take(&mut *gateway.exchanges.lock().unwrap());
+        queries.concat().contains("WebIdentityToken=identity")
+    };
+    backup.run("list", &[]).ok();
+    assert!(was_asked(&common));
+    let url = format!("http://127.0.0.1:{sts_port}");
+    set(&mut backup, "AWS_ENDPOINT_URL_STS", &url);
+    backup.run("list", &[]).ok();
+    assert!(was_asked(&sts) && !was_asked(&common));
+
+    let secure = format!("https://127.0.0.1:{port}");
+    set(&mut backup, "AWS_ENDPOINT_URL_S3", &secure);
+    set(&mut backup, "AWS_ALLOW_HTTP", "");
+    backup.fails("list", &[], "the STS endpoint does not use TLS");
+    assert!(!was_asked(&sts));
 }
 
 /// Starts an HTTP proxy that tunnels one kind of request: a `CONNECT` to the loopback `port`.

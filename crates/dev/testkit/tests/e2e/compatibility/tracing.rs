@@ -176,3 +176,85 @@ async fn unreachable_collector_does_not_affect_requests() {
         clients.kv.put(put(None)).await.unwrap();
     }
 }
+
+/// Returns a member that traces every call, and exports the spans soon.
+fn eager(binary: &Path, address: &str) -> testkit::Builder {
+    Server::builder(binary)
+        .arg("--enable-distributed-tracing")
+        .arg(format!("--distributed-tracing-address={address}"))
+        .arg("--distributed-tracing-sampling-rate=1000000")
+        .env("OTEL_BSP_SCHEDULE_DELAY", "20")
+}
+
+/// Writes a key, and returns the span of that write which has the key.
+fn traced_put(server: &Server, collector: &Collector) -> Span {
+    server.etcdctl(own::etcdctl()).ok(&["put", "long-key", "v"]);
+    let find = || collector.spans().into_iter().find(|it| it.name == "put");
+    wait::until(wait::TIMEOUT, find).expect("the span arrives")
+}
+
+#[test]
+fn variables_have_the_effect_that_they_have_in_etcd() {
+    let effects = [own::etcd(), need!(interop::etcd(Version::V37))].map(|binary| {
+        let collector = Collector::start();
+        let server = eager(&binary, &format!("dns:///{}", collector.address()))
+            .env("OTEL_EXPORTER_OTLP_HEADERS", "general=1")
+            .env(
+                "OTEL_EXPORTER_OTLP_TRACES_HEADERS",
+                "bad, Authorization=Bearer%20t,a b=c",
+            )
+            .env(
+                "OTEL_RESOURCE_ATTRIBUTES",
+                "zone = a%2Cb,service.name=lost,service.instance.id=1",
+            )
+            .env("OTEL_SERVICE_NAME", "lost")
+            .env("OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "4")
+            .env("OTEL_BSP_MAX_QUEUE_SIZE", "many")
+            .start()
+            .unwrap();
+        let span = traced_put(&server, &collector);
+        let headers = ["authorization", "general"].map(|name| collector.header(name));
+        assert_eq!(headers[0].as_ref().unwrap(), "Bearer t");
+        (headers, collector.resource(), shape(&span, &[]))
+    });
+    assert_eq!(effects[0], effects[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spans_reach_a_unix_socket() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("otel").display().to_string();
+    for (target, socket) in [
+        (format!("unix://{path}"), path.clone()),
+        (format!("unix-abstract:{path}"), format!("\0{path}")),
+    ] {
+        let collector = Collector::start();
+        let listener = tokio::net::UnixListener::bind(socket).unwrap();
+        let address = collector.address();
+        tokio::spawn(async move {
+            let mut member = listener.accept().await?.0;
+            let mut collector = tokio::net::TcpStream::connect(address).await?;
+            tokio::io::copy_bidirectional(&mut member, &mut collector).await
+        });
+        traced_put(&eager(&own::etcd(), &target).start().unwrap(), &collector);
+    }
+}
+
+#[test]
+fn a_mistake_in_the_settings_only_loses_the_spans() {
+    let collector = Collector::start();
+    let address = collector.address();
+    for (target, message) in [
+        (format!("http://{address}"), "not a gRPC target"),
+        (String::new(), "not a gRPC target"),
+        // The missing CA must not make the member fall back to plain text.
+        (address, "failed to export spans"),
+    ] {
+        let builder = eager(&own::etcd(), &target);
+        let builder = builder.env("OTEL_EXPORTER_OTLP_CERTIFICATE", "/nowhere/ca.crt");
+        let server = builder.start().unwrap();
+        server.etcdctl(own::etcdctl()).ok(&["put", "k", "v"]);
+        server.wait_for_log(message);
+    }
+    assert!(collector.spans().is_empty());
+}

@@ -390,6 +390,25 @@ async fn history_is_compacted_if_a_rewritten_file_keeps_the_alarm() {
     server.wait_for_log(COMPACTED);
 }
 
+/// No periodic check falls within this test.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_recovery_starts_at_the_alarm_and_waits_for_no_interval() {
+    let args = [
+        "--auto-defrag",
+        "--auto-defrag-interval=1h",
+        "--auto-compact-on-nospace=200ms",
+        SMALL_QUOTA,
+        SLOW_ELECTIONS,
+    ];
+    let cluster = Cluster::start(&[own::etcd(), own::etcd(), own::etcd()], &args);
+    let server = &cluster.servers[cluster.leader().await];
+    let has_rewritten = |server: &Server| server.log().contains(FINISHED);
+    while !cluster.servers.iter().all(has_rewritten) {
+        while fill(server, "/busy", 1).await {}
+        wait_until_disarmed(server);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn recent_history_outlasts_the_alarm() {
     let server = compacting("1h").start().unwrap();

@@ -15,9 +15,10 @@ use crate::Error;
 
 /// Timeout for opening a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Retries of a writer's request. The writer repeats the step anyway, and reports the failure.
+/// Retries of a writer's request, unless the store is only busy. The writer repeats the step anyway,
+/// and reports the failure.
 const WRITER_RETRIES: usize = 2;
-/// Retries of a reader's request.
+/// Retries of a reader's request, unless the store is only busy.
 const READER_RETRIES: usize = 6;
 
 /// The variables that are passed to `object_store` as they are.
@@ -28,11 +29,10 @@ const OPTIONS: [&str; 4] = [
     "AWS_SSE_KMS_KEY_ID",
 ];
 /// The variables of [`Credentials::WebIdentity`].
-const WEB_IDENTITY: [&str; 4] = [
+const WEB_IDENTITY: [&str; 3] = [
     "AWS_WEB_IDENTITY_TOKEN_FILE",
     "AWS_ROLE_ARN",
     "AWS_ROLE_SESSION_NAME",
-    "AWS_ENDPOINT_URL_STS",
 ];
 /// The variables of [`Credentials::Instance`] in a container.
 const CONTAINER: [&str; 3] = [
@@ -113,7 +113,10 @@ impl S3 {
             }
             Credentials::WebIdentity => {
                 passed.extend(WEB_IDENTITY);
-                let sts = format!("https://{}", aws_host("sts", &target.region));
+                let sts = self.sts_endpoint(&target.region)?;
+                let mut connector = connector.clone();
+                connector.allows_http = sts.starts_with("http://");
+                builder = builder.with_http_connector(connector);
                 builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);
             }
             Credentials::Instance => {
@@ -190,14 +193,34 @@ impl S3 {
             let advice = "the S3 endpoint must be a URL such as https://s3.example.com:9000";
             return Err(Error::Config(advice.to_owned()));
         }
+        self.check_tls("S3", endpoint)?;
+        Ok(Some(endpoint))
+    }
+
+    /// Returns where a web identity is exchanged for keys. As in AWS's own tools, the variable for
+    /// the service precedes that for all services.
+    fn sts_endpoint(&self, region: &str) -> Result<String, Error> {
+        for name in ["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"] {
+            if let Some(endpoint) = self.variable(&[name]) {
+                check_url(name, endpoint)?;
+                self.check_tls("STS", endpoint)?;
+                return Ok(endpoint.to_owned());
+            }
+        }
+        Ok(format!("https://{}", aws_host("sts", region)))
+    }
+
+    /// Fails if a service's endpoint has no TLS, unless the operator has allowed that.
+    fn check_tls(&self, service: &str, endpoint: &str) -> Result<(), Error> {
         let allows_http = self
             .variable(&["AWS_ALLOW_HTTP"])
             .and_then(go_compat::parse_bool);
         if endpoint.starts_with("http://") && allows_http != Some(true) {
-            let advice = "the S3 endpoint does not use TLS; set AWS_ALLOW_HTTP=true to allow that";
-            return Err(Error::Config(advice.to_owned()));
+            return Err(Error::Config(format!(
+                "the {service} endpoint does not use TLS; set AWS_ALLOW_HTTP=true to allow that"
+            )));
         }
-        Ok(Some(endpoint))
+        Ok(())
     }
 
     fn region(&self) -> Result<&str, Error> {
@@ -276,7 +299,7 @@ fn virtual_hosted_url(endpoint: &str, bucket: &str) -> String {
 /// Checks a variable that is passed to the library.
 fn check_variable(name: &str, value: &str) -> Result<(), Error> {
     match name {
-        "AWS_ENDPOINT_URL_STS" | "AWS_CONTAINER_CREDENTIALS_FULL_URI" => check_url(name, value),
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI" => check_url(name, value),
         // The library appends it to the address of the container's metadata service.
         "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI" if value.starts_with('/') => {
             check_url(name, &format!("http://localhost{value}"))

@@ -32,6 +32,8 @@ pub(super) struct Connector {
     system: Arc<OnceLock<ClientTls>>,
     pub proxies: Arc<Matcher>,
     pub timeout: Duration,
+    /// Whether requests without TLS are allowed even where the library forbids them, as for STS.
+    pub allows_http: bool,
     /// The number of bytes sent and received.
     transferred: Arc<AtomicU64>,
 }
@@ -58,6 +60,7 @@ impl Connector {
             system: Arc::default(),
             proxies: Arc::new(Matcher::from_env()),
             timeout,
+            allows_http: false,
             transferred,
         }
     }

@@ -6,6 +6,7 @@ mod connect;
 mod credentials;
 mod guards;
 mod listing;
+mod slow_down;
 mod stream;
 mod transport;
 
@@ -35,7 +36,7 @@ use crate::Error;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum length of an object's key in bytes, the limit of S3.
 const MAX_KEY_BYTES: usize = 1024;
-/// A request that has taken this long is not retried.
+/// How long a request is retried while the store is busy. No request is retried after that.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length to which an error message is truncated.
 const MAX_ERROR_CHARS: usize = 600;

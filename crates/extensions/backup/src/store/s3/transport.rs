@@ -17,6 +17,7 @@ use url::Url;
 
 use super::connect::Connector;
 use super::guards::CheckedMetadata;
+use super::slow_down::Patient;
 use super::stream::INACTIVITY_TIMEOUT;
 
 /// Maximum number of redirects that a request follows.
@@ -37,9 +38,10 @@ impl HttpConnector for Connector {
         let transport = Transport {
             client,
             connector,
-            allows_http: option(ClientConfigKey::AllowHttp) == "true",
+            allows_http: self.allows_http || option(ClientConfigKey::AllowHttp) == "true",
         };
-        Ok(HttpClient::new(CheckedMetadata(HttpClient::new(transport))))
+        let patient = Patient(HttpClient::new(transport));
+        Ok(HttpClient::new(CheckedMetadata(HttpClient::new(patient))))
     }
 }
 

@@ -152,3 +152,21 @@ async fn debug_output_shows_no_password_or_token() {
         "{shown}"
     );
 }
+
+#[test]
+fn an_endpoint_without_a_host_needs_no_server_name_unless_that_is_verified() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = Ca::new("ca");
+    let trusted = format!("--cacert={}", ca.write(dir.path(), "ca.crt"));
+    let [cert, key] = ca.issue(dir.path(), "server", "server").server_flags("");
+    let builder = Server::builder(own::etcd()).secure_clients();
+    let server = builder.arg(cert).arg(key).start().unwrap();
+    let address = server.endpoint();
+    let port = address.rsplit_once(':').unwrap().1;
+    for endpoint in [format!(":{port}"), format!("https://:{port}")] {
+        let etcdctl = testkit::Etcdctl::new(own::etcdctl(), endpoint);
+        etcdctl.ok(&["--insecure-skip-tls-verify", &trusted, "put", "k", "v"]);
+        let verified = etcdctl.run([&trusted, "--command-timeout=300ms", "get", "k"]);
+        assert_ne!(verified.code, 0);
+    }
+}

@@ -10,6 +10,7 @@ mod errors;
 mod exclusion;
 mod leases;
 mod lost_responses;
+mod mirror;
 mod pings;
 mod resilience;
 mod running;

@@ -588,3 +588,29 @@ fn tls_and_authentication_of_3_5() {
 fn tls_and_authentication_of_stele() {
     secured(&own::etcd(), true, &[SAME_HASH, V2_ABSENT, QUOTA]);
 }
+
+#[test]
+fn a_migration_keeps_ttls_and_hidden_keys_unless_told_otherwise() {
+    let old = Server::builder(need!(interop::etcd(Version::V35))).arg("--enable-v2");
+    let mut old = old.start().unwrap();
+    v2_write(&old, "PUT", "/v2/keys/_dir/key?value=1", "");
+    v2_write(&old, "PUT", "/v2/keys/lock?value=2&ttl=86400", "");
+    old.stop();
+    let migrate = |flags: &[&str]| {
+        let home = tempfile::tempdir().unwrap();
+        let new = home.path().join("new");
+        let output = format!("--output={}", new.display());
+        let args = ["migrate-v2", old.data_dir().to_str().unwrap(), &output];
+        testkit::Etcdctl::offline(own::etcdutl()).ok(&[&args, flags].concat());
+        let server = Server::builder(own::etcd()).data_dir(new).start().unwrap();
+        let etcdctl = server.etcdctl(own::etcdctl());
+        let fields = etcdctl.ok(&["get", "/lock", "-w", "fields"]);
+        let has_lease = !fields.contains("\"Lease\" : 0\n");
+        (etcdctl.ok(&["get", "/", "--prefix"]), has_lease)
+    };
+    let all = "/_dir/key\n1\n/lock\n2\n".to_owned();
+    assert_eq!(migrate(&[]), (all.clone(), true));
+    assert_eq!(migrate(&["--leases", "--hidden"]), (all, true));
+    let reduced = migrate(&["--leases=false", "--hidden=false"]);
+    assert_eq!(reduced, ("/lock\n2\n".to_owned(), false));
+}

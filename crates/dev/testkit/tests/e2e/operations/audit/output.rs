@@ -31,6 +31,7 @@ async fn a_hung_output_blocks_nothing_and_the_gap_is_counted() {
             "the queue is unbounded"
         );
     }
+    server.wait_for_log("the audit log is slow");
     let lines = io::BufReader::new(File::open(&log.path).unwrap()).lines();
     for (line, sequence) in lines.zip(1..) {
         let record = &parse(&(line.unwrap() + "\n"))[0];
@@ -50,6 +51,35 @@ async fn a_hung_output_blocks_nothing_and_the_gap_is_counted() {
             .log()
             .contains("stopped before the last audit records were written")
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_in_the_log_before_its_response() {
+    let log = Log::new();
+    let mut server = log.server(&[]).start().unwrap();
+    let write = async |client: usize| {
+        let mut clients = Clients::new(&server.url());
+        let mut late = 0;
+        for round in 0..20 {
+            let revision = clients
+                .put(&format!("{client}/{round}"), "v")
+                .await
+                .unwrap();
+            late += usize::from(!log.text().contains(&format!("\"revision\":{revision}}}\n")));
+        }
+        late
+    };
+    let late = futures_util::future::join_all((0..8).map(write)).await;
+    let mut kv = Clients::new(&server.url()).kv;
+    kv.delete_range(client::delete_prefix("0/")).await.unwrap();
+    let is_slow = |server: &Server| server.log().contains("the audit log is slow");
+    server.kill();
+    // A starved machine looks like an output that hangs.
+    if !is_slow(&server) {
+        assert_eq!(late, [0; 8]);
+        let deletion = json!({ "method": "DeleteRange", "deleted": 20 });
+        assert_eq!(log.matching(&deletion).len(), 1);
+    }
 }
 
 #[test]

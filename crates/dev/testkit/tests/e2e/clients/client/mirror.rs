@@ -1,0 +1,148 @@
+//! `make-mirror` when a write that it has given up on reaches the destination late.
+
+use std::sync::{Arc, Mutex};
+
+use testkit::{Etcdctl, Server, own, wait};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::running::{Running, wait_for_line};
+use super::{enable_auth, metric};
+
+/// The value whose first write is held back.
+const HELD: &str = "held-back";
+
+/// The bytes that were held back, and the connection that they belong to.
+type Held = Arc<Mutex<Option<(Vec<u8>, OwnedWriteHalf)>>>;
+
+/// A mirror behind a proxy that acts like a member which stalls once.
+struct Rig {
+    mirror: Running,
+    from: Etcdctl,
+    to: Etcdctl,
+    held: Held,
+    destination: Server,
+    _source: Server,
+}
+
+impl Rig {
+    async fn start(destination: Server, flags: &[&str]) -> Self {
+        let source = Server::fresh(own::etcd());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = listener.local_addr().unwrap().to_string();
+        let held = Held::default();
+        tokio::spawn(relay(listener, destination.endpoint(), Arc::clone(&held)));
+        let from = source.etcdctl(own::etcdctl());
+        let args = [&["make-mirror", "--dial-timeout=60s", &proxy], flags].concat();
+        Self {
+            mirror: Running::start(&from, &args),
+            from,
+            to: destination.etcdctl(own::etcdctl()),
+            held,
+            destination,
+            _source: source,
+        }
+    }
+
+    /// Writes a key at the source, and waits until the destination has it.
+    fn put(&self, key: &str, value: &str) {
+        self.from.ok(&["put", key, value]);
+        wait_for_line(&self.to, &[key], value);
+    }
+
+    /// Delivers the write that was held back, and waits until the destination has handled it.
+    async fn release(&self) {
+        let handled = || metric(&self.destination, "grpc_server_handled_total", "Txn");
+        let before = handled();
+        let (bytes, mut connection) = self.held.lock().unwrap().take().unwrap();
+        connection.write_all(&bytes).await.unwrap();
+        wait::until(wait::TIMEOUT, || (handled() > before).then_some(())).unwrap();
+    }
+}
+
+/// Relays one connection after the other. At the first [`HELD`], it disconnects only the client.
+async fn relay(listener: TcpListener, target: String, held: Held) -> std::io::Result<()> {
+    let (mut from_client, mut to_client) = listener.accept().await?.0.into_split();
+    let (mut from_server, mut to_server) = TcpStream::connect(&target).await?.into_split();
+    let mut buffer = vec![0; 1 << 16];
+    let bytes = {
+        let requests = async {
+            loop {
+                let length = from_client.read(&mut buffer).await?;
+                let bytes = &buffer[..length];
+                if length == 0 || String::from_utf8_lossy(bytes).contains(HELD) {
+                    return std::io::Result::Ok(bytes.to_vec());
+                }
+                to_server.write_all(bytes).await?;
+            }
+        };
+        tokio::select! {
+            bytes = requests => bytes?,
+            copied = tokio::io::copy(&mut from_server, &mut to_client) => return copied.map(drop),
+        }
+    };
+    *held.lock().unwrap() = Some((bytes, to_server));
+    drop((from_client, to_client));
+    loop {
+        let mut client = listener.accept().await?.0;
+        let mut server = TcpStream::connect(&target).await?;
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_write_does_not_recreate_a_deleted_key() {
+    let rig = Rig::start(Server::fresh(own::etcd()), &[]).await;
+    rig.put("a", "first");
+    rig.put("key", HELD);
+    rig.from.ok(&["del", "key"]);
+    rig.put("z", "last");
+    rig.release().await;
+    assert_eq!(rig.to.ok(&["get", "", "--prefix"]), "a\nfirst\nz\nlast\n");
+
+    // Other clients of the destination do not stop the mirror.
+    rig.to.ok(&["put", "a", "foreign"]);
+    rig.put("z", "changed");
+    rig.to.ok(&["del", "", "--prefix"]);
+    rig.put("z", "again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mirror_stops_at_a_deletion_that_its_very_first_write_could_undo() {
+    let mut rig = Rig::start(Server::fresh(own::etcd()), &[]).await;
+    rig.put("key", HELD);
+    rig.put("key", "newer");
+    rig.from.ok(&["del", "key"]);
+    assert_eq!(rig.mirror.exit_code(), 1);
+    assert!(rig.mirror.err().contains("cannot change \"key\""));
+    rig.release().await;
+    assert_eq!(rig.to.ok(&["get", "key"]), "key\nnewer\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_that_may_not_read_stops_at_a_change_that_could_be_undone() {
+    let destination = Server::builder(own::etcd()).arg("--bcrypt-cost=4");
+    let destination = destination.start().unwrap();
+    for line in [
+        "user add mirror:pw",
+        "role add writer",
+        "role grant-permission writer write a z",
+        "user grant-role mirror writer",
+    ] {
+        destination
+            .etcdctl(own::etcdctl())
+            .run(line.split(' '))
+            .ok();
+    }
+    enable_auth(&destination);
+    let mut rig = Rig::start(destination, &["--dest-user=mirror:pw"]).await;
+    let root = ("ETCDCTL_USER".to_owned(), "root:pw".to_owned());
+    rig.to.env.push(root);
+    rig.put("a", "first");
+    rig.put("key", HELD);
+    rig.put("other", "goes on");
+    rig.from.ok(&["put", "key", "newer"]);
+    assert_eq!(rig.mirror.exit_code(), 1);
+    assert!(rig.mirror.err().contains("cannot change \"key\""));
+}
