@@ -1,5 +1,6 @@
 //! The wall clock. `check` reads it to predict whether a start would be refused for unexpired v2
 //! keys, and `backup` for relative times, to reject a time in the future, and for unique cluster IDs.
+//! The [bump](crate::bump) of a recovery or a restore is derived from it.
 
 #![allow(clippy::disallowed_methods)] // The tool runs once and nothing is replayed, so it may read the clock.
 

@@ -7,6 +7,7 @@
 
 pub mod backups;
 pub mod bolt;
+mod bump;
 pub mod check;
 mod clock;
 mod commands;
@@ -28,6 +29,7 @@ pub mod restrictions;
 mod snapshot_file;
 mod status;
 
+pub use bump::Bump;
 pub use commands::program;
 pub use defrag::defragment;
 pub use error::Error;

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use config::{Config, Outcome};
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
-use etcdutl::recover::{Identity, Recovery};
+use etcdutl::recover::{Options as RecoveryOptions, Recovery};
 use etcdutl::{Interrupt, Restore, check};
 use peer_transport::{BoxFuture, BoxIo, Dialer, PeerUrl};
 use sha2::{Digest as _, Sha256};
@@ -352,9 +352,8 @@ fn wal_replacement_is_atomic() {
     }
 }
 
-/// A crash right after `--force-new-cluster` leaves the same files as `recover --apply`.
 #[test]
-fn a_start_without_the_flag_completes_a_forced_cluster() {
+fn a_recovered_member_starts_alone_and_without_entries() {
     let root = temp_dir();
     let interrupt = Interrupt::default();
     save_snapshot(&root.path().join("snapshot"));
@@ -373,11 +372,11 @@ fn a_start_without_the_flag_completes_a_forced_cluster() {
         .unwrap()
         .id;
     let mut recovery =
-        Recovery::assess(vec![survivor], None, Identity::default(), &interrupt).unwrap();
+        Recovery::assess(vec![survivor], None, RecoveryOptions::default(), &interrupt).unwrap();
     recovery.apply(&interrupt).unwrap();
     let boot = scenario.boot(root.path()).unwrap();
     assert!(boot.is_sole_voter);
-    assert!(boot.start.forced_out.contains(&lost));
+    assert!(boot.membership.is_removed(lost) && boot.start.entries.is_empty());
 }
 
 #[test]

@@ -256,13 +256,13 @@ impl World {
             }
         }
         self.report.backups.restores += 1;
-        let (sums, is_from_start) = self.oracle.leases_at(revision);
+        let (sums, is_to_end) = self.oracle.leases_at(revision);
         let sum = lease_checksum(&view)?;
         let is_noted = moment.target() == Target::Revision(revision)
             && revision > moment.manifest().exact_from;
-        if is_noted && is_from_start {
+        if is_noted && is_to_end {
             self.report.backups.exact_leases += 1;
-            if sums[0] != sum {
+            if sums.last() != Some(&sum) {
                 return Err(format!(
                     "revision {revision} is restored with the leases of another moment"
                 )

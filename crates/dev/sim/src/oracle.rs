@@ -216,16 +216,16 @@ impl Oracle {
     }
 
     /// Returns the checksums that the leases had at `revision`, oldest first, and whether the state
-    /// just before the first is known too.
+    /// just after the last is known too.
     pub fn leases_at(&self, revision: i64) -> (Vec<u32>, bool) {
         let observed = self.0.lock();
         let moments = observed.moments.iter();
         let moments: Vec<_> = moments.filter(|(_, (at, _))| *at == revision).collect();
-        let has_previous = |(index, _): &(&u64, _)| observed.moments.contains_key(&(**index - 1));
-        let is_from_start = moments.first().is_some_and(has_previous);
+        let has_next = |(index, _): &(&u64, _)| observed.moments.contains_key(&(**index + 1));
+        let is_to_end = moments.last().is_some_and(has_next);
         (
             moments.iter().map(|(_, (_, sum))| *sum).collect(),
-            is_from_start,
+            is_to_end,
         )
     }
 

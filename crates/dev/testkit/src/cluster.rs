@@ -255,6 +255,12 @@ impl Cluster {
         id
     }
 
+    /// Drops all but the first `count` members, after a recovery has removed the others.
+    pub fn truncate(&mut self, count: usize) {
+        self.servers.truncate(count);
+        self.members.truncate(count);
+    }
+
     /// Returns clients for the running members, in order.
     pub fn clients(&self) -> Vec<Clients> {
         let running = self.servers.iter().filter(|server| server.pid().is_some());

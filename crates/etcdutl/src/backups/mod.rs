@@ -11,7 +11,7 @@ use backup::read::{Moment, Reader};
 use backup::store::{Location, OpenOptions};
 use backup::{History, Id, Identities, Line, Name, Target, Time, format_time};
 
-pub use self::restore::{Bump, Outcome};
+pub use self::restore::Outcome;
 use crate::lineage::{Lineage, Outline};
 use crate::{Error, Interrupt, Progress, clock};
 
@@ -175,7 +175,7 @@ impl<'i> Backups<'i> {
     pub fn moment(&mut self, at: usize, target: Target) -> Result<Moment, Error> {
         let line = self.line(&self.histories[at])?;
         check_time(&line, target)?;
-        let found = self.find_readable_moment(at, &line, target);
+        let found = self.find_moment(at, &line, target);
         let moment = found.or_else(|error| self.avoid(at, target, error))?;
         warn_if_inexact(&moment);
         Ok(moment)
@@ -203,45 +203,6 @@ impl<'i> Backups<'i> {
             }
         }
         Err(error.into())
-    }
-
-    /// Like [`Self::find_moment`], but a full copy of the same revision stands in for a moment that
-    /// needs another private key. A change of keys causes such a copy.
-    fn find_readable_moment(
-        &self,
-        at: usize,
-        line: &Line,
-        target: Target,
-    ) -> Result<Moment, backup::Error> {
-        let mut copies = line
-            .full_copies()
-            .filter(|copy| target == Target::Revision(copy.revision))
-            .peekable();
-        if copies.peek().is_none() {
-            return self.find_moment(at, line, target);
-        }
-        let open = |target| {
-            let moment = self.find_moment(at, line, target)?;
-            match self.reader.try_identities(&moment) {
-                Err(error) if error.is_missing_key() => Err(error),
-                // A damaged piece matters only to a caller that needs it.
-                _ => Ok(moment),
-            }
-        };
-        let error = match open(target) {
-            Err(error) if error.is_missing_key() => error,
-            found => return found,
-        };
-        let moment = copies
-            .find_map(|copy| open(Target::Time(copy.time)).ok())
-            .ok_or(error)?;
-        tracing::warn!(
-            revision = moment.revision,
-            "as-of" = format_time(moment.time),
-            "the moment at which the revision was created needs another private key, so a later full copy of that \
-             revision is used; its users and leases are those of the later time"
-        );
-        Ok(moment)
     }
 
     fn find_moment(&self, at: usize, line: &Line, target: Target) -> Result<Moment, backup::Error> {

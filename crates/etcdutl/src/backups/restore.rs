@@ -12,20 +12,8 @@ use disk::{File, Fs, LockKind, OpenOptions};
 
 use super::Backups;
 use crate::restore::Filled;
-use crate::{Error, Progress, Restore, snapshot_file};
-
-/// The default bump goes this many revisions past the highest in any backup, for the writes that
-/// were never uploaded. At 10,000 writes per second, that is more than a day.
-const BUMP_MARGIN: u64 = 1_000_000_000;
-
-/// How far a restored data directory advances the revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bump {
-    /// Past every revision that a client may have seen.
-    Automatic,
-    /// By this number, as `--bump-revision` does.
-    By(u64),
-}
+use crate::restore::rewrite::NewRevision;
+use crate::{Bump, Error, Progress, Restore, bump, clock, snapshot_file};
 
 /// What a restore has written.
 #[derive(Clone, Debug)]
@@ -57,7 +45,7 @@ impl Drop for PartialFile<'_> {
 }
 
 fn bump_past(highest: i64, restored: &Restored) -> u64 {
-    BUMP_MARGIN + (highest - restored.revision).max(0) as u64
+    bump::REVISION_MARGIN + (highest - restored.revision).max(0) as u64
 }
 
 /// Fails if a rename to `path` would replace a special file, or the database of a running member.
@@ -157,29 +145,68 @@ impl Backups<'_> {
         let log = wal::Options::for_tools();
         let interrupt = self.interrupt;
         let history = self.histories[at].id;
+        let marker = self.marker(at, &moment);
+        options.run_with(&fs, log, other_files, interrupt, |path| {
+            let outcome = self.create_database(at, moment, leases, fs.as_ref(), path, bump)?;
+            let Restored {
+                revision,
+                fingerprint,
+                ..
+            } = outcome.restored;
+            let old_term = outcome.moment.manifest().end.term;
+            let term = bump::term(bump::add(revision, outcome.bump)?, old_term);
+            let filled = Filled {
+                is_verified: true,
+                revision: NewRevision::after(revision, outcome.bump)?,
+                term,
+                token_suffix: format!("/{history}/{fingerprint}/{}/{term}", outcome.bump),
+                backup_history: Some(marker),
+            };
+            Ok((filled, outcome))
+        })
+    }
+
+    /// Writes the unchanged database of `target` to `path`, and returns the marker that goes with it.
+    pub(crate) fn restore_database(
+        &mut self,
+        target: Target,
+        fs: &dyn Fs,
+        path: &Path,
+    ) -> Result<Marker, Error> {
+        let at = self.select(&[target])?;
+        let moment = self.moment(at, target)?;
+        let marker = self.marker(at, &moment);
+        self.create_database(at, moment, Leases::Keep, fs, path, Bump::By(0))?;
+        Ok(marker)
+    }
+
+    /// Returns the `backup-history` marker of a directory that is restored from `moment`.
+    fn marker(&self, at: usize, moment: &Moment) -> Marker {
         let mut marker = Marker::restored_from(&self.url, moment.manifest());
         marker.saved_at = Some(super::ends(&self.histories[at]).1.time);
         // Going back to a moment before the encryption began does not turn it off. If the end cannot
         // be read now, the member reads it before it writes plaintext.
         let end = self.histories[at].is_encrypted(self.reader.store.as_ref());
         marker.is_encrypted |= matches!(end, Ok(Some(true)));
-        options.run_with(&fs, log, other_files, interrupt, |path| {
-            let file = fs
-                .open(path, OpenOptions::create())
-                .map_err(Error::file("open", path))?;
-            let outcome = self.write_database(at, moment, leases, &file, path, bump)?;
-            file.sync_all().map_err(Error::file("sync", path))?;
-            let filled = Filled {
-                is_verified: true,
-                bump: outcome.bump,
-                token_suffix: format!(
-                    "/{history}/{}/{}",
-                    outcome.restored.fingerprint, outcome.bump
-                ),
-                backup_history: Some(marker),
-            };
-            Ok((filled, outcome))
-        })
+        marker
+    }
+
+    /// Like [`Self::write_database`], but creates and syncs the file.
+    fn create_database(
+        &mut self,
+        at: usize,
+        moment: Moment,
+        leases: Leases,
+        fs: &dyn Fs,
+        path: &Path,
+        bump: Bump,
+    ) -> Result<Outcome, Error> {
+        let file = fs
+            .open(path, OpenOptions::create())
+            .map_err(Error::file("open", path))?;
+        let outcome = self.write_database(at, moment, leases, &file, path, bump)?;
+        file.sync_all().map_err(Error::file("sync", path))?;
+        Ok(outcome)
     }
 
     /// Writes the database of `moment`. If its full copy is corrupt, an earlier one is used.
@@ -213,7 +240,7 @@ impl Backups<'_> {
                 let problem = "without --bump-revision, the revisions of all histories are needed";
                 let highest =
                     highest.map_err(|error| Error::Other(format!("{problem}: {error}")))?;
-                bump_past(highest, &restored)
+                bump.amount(restored.revision, highest, clock::now())?
             }
         };
         Ok(Outcome {

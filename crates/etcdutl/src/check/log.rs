@@ -118,6 +118,11 @@ impl Log {
         (run.map_or(0, |run| run.1)).max(snapshot.map_or(0, |it| it.term))
     }
 
+    /// Returns the first index and the term of each run of entries with one term, up to `index`.
+    pub fn terms_until(&self, index: u64) -> &[(u64, u64)] {
+        &self.terms[..self.terms.partition_point(|run| run.0 <= index)]
+    }
+
     pub fn describe(&self) -> String {
         let entries = match self.first {
             Some(first) => format!("entries {first} to {}", self.last),

@@ -55,7 +55,7 @@ pub struct Inspection {
     pub summary: Vec<String>,
     pub(crate) state: LocalState,
     pub(crate) log: Log,
-    /// Whether a committed entry that a start replays enables authentication.
+    /// Whether an entry after the database, committed or not, enables authentication.
     pub(crate) log_enables_auth: bool,
     /// The database, unless it is missing or corrupt.
     pub(crate) content: Option<Content>,
@@ -299,6 +299,11 @@ impl Inspection {
     pub fn committed(&self) -> u64 {
         let in_log = self.log.state.commit.min(self.log.last_index());
         self.applied().max(in_log)
+    }
+
+    /// Returns whether the member has been serving keys of the v2 API.
+    pub(crate) fn serves_v2_keys(&self) -> bool {
+        !self.log.is_tagged && self.v2.as_ref().is_some_and(|v2| v2.keys > 0)
     }
 
     /// Returns the authoritative membership of the database. Before 3.6, it comes from the WAL.

@@ -28,24 +28,30 @@ impl Inspection {
         (self.replay_base()).map_or(self.log.snapshot().index, |it| it.position.index)
     }
 
+    /// Returns the membership after entry [`Self::replay_start`].
+    pub(crate) fn replay_members(&self) -> Membership {
+        let log = &self.log;
+        let snapshot = || snapshot_members(&log.snapshot(), self.file.as_ref(), log.settings());
+        let stored = self.replay_base().map(|it| it.review.members.clone());
+        let base = stored.or_else(|| snapshot().document);
+        base.unwrap_or_else(|| Membership::new(log.settings()))
+    }
+
     /// Adds the effect of the entries that a start replays. A killed member has not saved its last
     /// changes in the database.
     pub(super) fn replay(&mut self) {
         let log = &self.log;
         let start = self.replay_start();
-        let snapshot = || snapshot_members(&log.snapshot(), self.file.as_ref(), log.settings());
-        let stored = self.replay_base().map(|it| it.review.members.clone());
-        let base = stored.or_else(|| snapshot().document);
-        let base = base.unwrap_or_else(|| Membership::new(log.settings()));
+        let base = self.replay_members();
         let (entries, _) = self.dirs.scan_log(&RealFs, start, |entry| {
             entry.index > start && (membership::is_read_at_startup(entry) || enables_auth(entry))
         });
         let commit = log.state.commit;
-        let (committed, rest) = entries.split_at(entries.partition_point(|it| it.index <= commit));
+        let rest = &entries[entries.partition_point(|it| it.index <= commit)..];
         let is_changing = rest.iter().any(|it| it.r#type != EntryType::Normal as i32);
         self.members = members_after(&base, &entries, start, commit);
         self.pending = is_changing.then(|| members_after(&base, &entries, start, u64::MAX));
-        self.log_enables_auth = committed.iter().any(enables_auth);
+        self.log_enables_auth = entries.iter().any(enables_auth);
         if let Some(login) = self.content.as_mut().map(|it| &mut it.restrictions.login)
             && *login == Login::None
             && self.log_enables_auth
@@ -236,6 +242,11 @@ impl Inspection {
         // A recovery discards a corrupt database, so then only the WAL must be intact.
         let is_log_enough =
             self.has_corrupt_database && self.damage().is_empty() && !self.is_removed();
+        // The entries before the corrupt record are as good as any.
+        let has_readable_tail = self.log.corruption.is_some()
+            && (self.log.snapshot().index.max(1)..self.log.last).contains(&self.applied())
+            && self.members.local().is_some();
+        let applied_term = self.content.as_ref().map_or(0, |it| it.position.term);
         let members = self.members.conf_state();
         Remnant {
             member_id: self.log.ids.node_id,
@@ -244,11 +255,14 @@ impl Inspection {
             committed: self.committed(),
             committed_term: self.log.term_at(self.committed()),
             applied: self.applied(),
+            applied_term,
             voters: members.voters,
             learners: members.learners,
             pending_voters: self.pending.as_ref().map(|it| it.conf_state().voters),
             vote: self.run(false).ok().filter(|_| starts).map(|it| it.vote),
-            can_force: (is_intact || is_log_enough) && has_data && self.run(true).is_ok(),
+            can_force: (is_intact || is_log_enough || has_readable_tail)
+                && has_data
+                && self.run(true).is_ok(),
             is_suspect: self.content.is_some() && !self.marked_corruption().is_empty(),
         }
     }

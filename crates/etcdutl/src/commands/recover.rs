@@ -9,16 +9,22 @@ use data_dir::{DataDir, Kept, Undo};
 use go_compat::Hex;
 use serde_json::{Value, json};
 
+use super::backups::restore::revision_fact;
 use super::backups::{HISTORY, IDENTITY, REQUIRE_ENCRYPTION, is_json, print_json, source};
 use super::{interruptible, lock_timeout};
-use crate::Error;
 use crate::check::{Content, Inspection};
-use crate::recover::{BackupEnd, Identity, Method, Recovery, undo};
+use crate::recover::{BackupEnd, Identity, Method, NO_BACKUP, Options, Recovery, undo};
+use crate::{Bump, Error};
 
 const BACKUP: Flag<String> = Flag::text(
     "backup",
     "",
-    "URL or directory of the cluster's continuous backups, to compare them too",
+    "URL or directory of the cluster's continuous backups, unless they are in the directory that the member has recorded; 'none' leaves them out",
+);
+const BUMP: Flag<u64> = Flag::uint(
+    "bump-revision",
+    0,
+    "Advance the revision by this amount, instead of deriving the new revision and term from the clock",
 );
 const WAL_DIR: Flag<Vec<String>> = Flag::list(
     "wal-dir",
@@ -37,7 +43,7 @@ const PEER_URLS: Flag<Vec<String>> = Flag::list(
 );
 const APPLY: Flag<bool> = Flag::switch(
     "apply",
-    "Turn the best copy into a single-member cluster, and keep the old data as member.before-recovery",
+    "Turn the best copy into a single-member cluster with a higher revision and term, and keep the old data as member.before-recovery",
 );
 const UNDO: Flag<bool> = Flag::switch(
     "undo",
@@ -58,6 +64,7 @@ pub(super) fn command() -> Command {
     )
     .examples(EXAMPLES)
     .flag(&BACKUP)
+    .flag(&BUMP)
     .flag(&HISTORY)
     .flag(&IDENTITY)
     .flag(&REQUIRE_ENCRYPTION)
@@ -74,9 +81,10 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     }
     let dirs = call.string_args();
     let wal_dirs = call.flags.get(&WAL_DIR);
-    let backup =
-        Some(source(call, &call.flags.get(&BACKUP))).filter(|source| !source.url.is_empty());
-    if dirs.is_empty() && backup.is_none() {
+    let options = options(call);
+    let backup = source(call, &call.flags.get(&BACKUP));
+    let has_url = !backup.url.is_empty() && !options.ignores_backups;
+    if dirs.is_empty() && !has_url {
         return Err(Failure::arguments(
             "recover requires at least one data directory, or --backup",
         ));
@@ -99,11 +107,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         return applied.print(call, change);
     }
     // Among several directories, a missing one is more likely a mistake than the place to restore.
-    let may_be_missing = backup.is_some() && dirs.len() == 1;
-    let identity = Identity {
-        name: call.flags.get(&NAME),
-        peer_urls: call.flags.get(&PEER_URLS),
-    };
+    let may_be_missing = has_url && dirs.len() == 1;
     let (recovery, applied) = interruptible(|interrupt| {
         let survivors = paths.map(|(dir, wal_dir)| {
             if may_be_missing && matches!(DataDir::new(dir, None).root.try_exists(), Ok(false)) {
@@ -116,8 +120,15 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
             Inspection::read(dir, wal_dir, timeout, interrupt)
         });
         let survivors = survivors.collect::<Result<Vec<_>, Error>>()?;
-        let backup = backup.map(|source| BackupEnd::find(source, &survivors, interrupt));
-        let mut recovery = Recovery::assess(survivors, backup.transpose()?, identity, interrupt)?;
+        let backup = match (has_url, options.ignores_backups) {
+            (true, _) => Some(BackupEnd::find(backup, &survivors, interrupt)?),
+            (false, true) => None,
+            (false, false) => BackupEnd::find_recorded(backup, &survivors, interrupt),
+        };
+        let mut recovery = Recovery::assess(survivors, backup, options, interrupt)?;
+        if wants_apply {
+            recovery.require_backups()?;
+        }
         let applies = wants_apply && recovery.method != Method::Restart;
         let kept = applies.then(|| recovery.apply(interrupt)).transpose()?;
         let live = recovery.home().live.clone();
@@ -136,6 +147,19 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn options(call: &Invocation) -> Options {
+    let flags = &call.flags;
+    let bump = flags.is_given(&BUMP).then(|| Bump::By(flags.get(&BUMP)));
+    Options {
+        identity: Identity {
+            name: flags.get(&NAME),
+            peer_urls: flags.get(&PEER_URLS),
+        },
+        bump: bump.unwrap_or_default(),
+        ignores_backups: flags.get(&BACKUP) == NO_BACKUP,
+    }
 }
 
 /// Settles interrupted replacements in these data and WAL directories, and returns the recovery that
@@ -262,10 +286,11 @@ fn describe(survivor: &Inspection) -> String {
         None => return format!("{dir}: no usable data"),
     };
     format!(
-        "{dir}: member {}, {database}; committed up to entry {} of {}",
+        "{dir}: member {}, {database}; committed up to entry {} of {}; last term {}",
         Hex(remnant.member_id),
         remnant.committed,
-        remnant.last
+        remnant.last,
+        remnant.last_term.max(remnant.applied_term)
     )
 }
 
@@ -317,8 +342,7 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
     facts.extend(recovery.notes().into_iter().map(|note| ("Note", note)));
     let live = &recovery.home().live;
     facts.extend(live.outside_links().iter().map(undo::link_fact));
-    let is_replaceable = !live.has_separate_wal() && live.require_volumes().is_ok();
-    let can_apply = recovery.method != Method::Restart && is_replaceable;
+    let can_apply = recovery.method != Method::Restart && live.require_volumes().is_ok();
     let home = data_dir(recovery).display();
     facts.push((
         "Changed",
@@ -332,6 +356,8 @@ fn facts(recovery: &Recovery, applied: Option<&Applied>) -> Vec<(&'static str, S
             None => format!("nothing; --apply prepares {home} for you"),
         },
     ));
+    let continuation = recovery.continuation;
+    facts.extend(continuation.map(|it| revision_fact(it.bump, it.revision)));
     let places = applied.into_iter().flat_map(Applied::on_volumes);
     facts.extend(places.map(|path| ("Kept", format!("old data on its volume, as {path}"))));
     facts.extend(applied.and_then(Applied::undo).map(|it| ("Undo", it)));
@@ -392,6 +418,8 @@ let last = newer.history.last;
         "lost": recovery.lost,
         "notes": recovery.notes(),
         "applied": applied.is_some(),
+        "final_revision": recovery.continuation.map(|it| it.revision),
+        "term": recovery.continuation.map(|it| it.term),
         "kept": applied.and_then(|applied| applied.kept.first()).map(|kept| kept.to_string_lossy()),
         "kept_on_volumes": applied.map_or_default(Applied::on_volumes),
         "links": links_to_json(&recovery.home().live),

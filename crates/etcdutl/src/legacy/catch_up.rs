@@ -30,6 +30,31 @@ pub(super) fn catch_up(
     if entries.iter().all(skips_v3_store) {
         return Ok(());
     }
+    let skipped = |entry: &Entry| skips_v3_store(entry) || membership::is_read_at_startup(entry);
+    apply_all(fs, path, entries, None, skipped, interrupt).map(drop)
+}
+
+/// Like [`catch_up`], but follows the rules of the cluster version, which is `version` at first.
+/// Returns the resulting revision.
+pub(crate) fn replay(
+    fs: &Arc<dyn Fs>,
+    path: &Path,
+    entries: &[Entry],
+    version: Option<Version>,
+    interrupt: &Interrupt,
+) -> Result<i64, Error> {
+    apply_all(fs, path, entries, version, is_no_request, interrupt)
+}
+
+/// Applies the entries that the database lacks, unless they are `skipped`, and returns its revision.
+fn apply_all(
+    fs: &Arc<dyn Fs>,
+    path: &Path,
+    entries: &[Entry],
+    version: Option<Version>,
+    skipped: fn(&Entry) -> bool,
+    interrupt: &Interrupt,
+) -> Result<i64, Error> {
     let (backend, db) = backend::open(fs.clone(), backend::Config::new(path))?;
     let applied = backend.position().unwrap_or_default().index;
     let unapplied = entries.partition_point(|entry| entry.index <= applied);
@@ -41,49 +66,55 @@ pub(super) fn catch_up(
         )));
     }
     // Create it even if there is nothing to replay: a member's first start also writes records.
-    let mut machine = open_state_machine(&backend, db)?;
+    let (mut machine, store) = open_state_machine(&backend, db, version)?;
     for entry in unapplied {
         interrupt.check()?;
-        apply_one(&mut machine, entry)
+        apply_one(&mut machine, entry, skipped(entry))
             .map_err(|error| Error::Other(format!("entry {} of the WAL: {error}", entry.index)))?;
     }
-    drop(machine);
+    let revision = store.current_revision();
+    drop((machine, store));
     backend.flush()?;
     backend.close()?;
-    Ok(())
+    Ok(revision)
+}
+
+fn is_no_request(entry: &Entry) -> bool {
+    entry.r#type != EntryType::Normal as i32 || entry.data.is_empty()
 }
 
 /// Whether an entry has no effect on the v3 store.
 fn skips_v3_store(entry: &Entry) -> bool {
-    entry.r#type != EntryType::Normal as i32
-        || entry.data.is_empty()
-        || membership::is_legacy_entry(&entry.data)
+    is_no_request(entry) || membership::is_legacy_entry(&entry.data)
 }
 
-fn apply_one(machine: &mut StateMachine, entry: &Entry) -> Result<(), apply::Fatal> {
+fn apply_one(
+    machine: &mut StateMachine,
+    entry: &Entry,
+    is_skipped: bool,
+) -> Result<(), apply::Fatal> {
     let at = Position {
         index: entry.index,
         term: entry.term,
     };
-    if skips_v3_store(entry) {
+    if is_skipped {
         machine.apply_empty(at);
         return Ok(());
     }
     let request = apply::Request::decode(&entry.data)?;
     match request.op {
-        apply::Op::ClusterVersionSet(_)
-        | apply::Op::ClusterMemberAttrSet(_)
-        | apply::Op::Skipped { .. } => machine.apply_empty(at),
+        apply::Op::ClusterMemberAttrSet(_) | apply::Op::Skipped { .. } => machine.apply_empty(at),
         _ => drop(machine.apply(at, request, false, Duration::ZERO)?),
     }
     Ok(())
 }
 
-/// Creates a state machine with an empty membership.
+/// Creates a state machine without members, and returns it with its store.
 fn open_state_machine(
     backend: &Arc<Backend>,
     mut db: backend::Writer,
-) -> Result<StateMachine, Error> {
+    version: Option<Version>,
+) -> Result<(StateMachine, Arc<mvcc::Store>), Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Other(error.to_string());
     let config = mvcc::Config {
         value_cache_bytes: 0,
@@ -111,9 +142,9 @@ fn open_state_machine(
         backend: Arc::clone(backend),
         kv: restored.writer,
         lessor: Arc::new(Mutex::new(lessor)),
-        membership: Arc::new(RwLock::new(Membership::new(settings))),
+        membership: Arc::new(RwLock::new(Membership::of(settings, [], [], version))),
         alarm_view: Arc::new(AlarmView::default()),
         auth: auth.map_err(|error| failed(&error))?,
     };
-    Ok(StateMachine::new(parts)?)
+    Ok((StateMachine::new(parts)?, restored.store))
 }

@@ -11,6 +11,7 @@ mod migrate;
 mod records;
 
 pub use backup::Backup;
+pub(crate) use catch_up::replay;
 pub(crate) use history::History;
 pub use kubernetes::{Kubernetes, KubernetesOutcome};
 pub(crate) use log::create_empty_wal;

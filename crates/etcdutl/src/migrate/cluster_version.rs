@@ -83,7 +83,8 @@ fn save_snapshot(
         conf_state: Some(membership.conf_state()),
     };
     // Also for an existing snapshot: 3.5 reads the cluster version from this file.
-    save_snapshot_file(fs, &dirs.snap, &snapshot, membership)?;
+    let document = v2store::Cluster::from(membership).to_document();
+    save_snapshot_file(fs, &dirs.snap, &snapshot, document)?;
     if applied > start.index {
         // The WAL's commit index may lag, and a snapshot beyond it would be ignored.
         let state = HardState {

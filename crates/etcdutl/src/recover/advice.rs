@@ -1,22 +1,20 @@
 //! The commands that lead to a working cluster.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use backup::format_time;
+use data_dir::DataDir;
 use data_dir::peer::shares_url;
 use data_dir::recovery::startable;
-use data_dir::{DataDir, Marker, Plan};
 use go_compat::{Url, join_host_port, shell_word};
 use membership::Member;
 
 use super::identity::named;
-use super::keep::{self, path_word, wal_flag};
-use super::{BackupEnd, Method, Recovery, service_user};
+use super::words::{path_word, wal_flag};
+use super::{BackupEnd, Method, NO_BACKUP, Recovery, service_user};
+use crate::Bump;
 use crate::restrictions::Login;
 
-/// The bump of a restored database, which etcd's documentation advises.
-pub(super) const DATABASE_BUMP: u64 = 1_000_000_000;
 /// Number of times that a printed `etcdctl` command is tried, a second apart.
 const MAX_ATTEMPTS: u32 = 30;
 /// A cluster rejects a membership change until its members have been connected for this long.
@@ -25,6 +23,8 @@ const STABLE_CONNECTION_SECONDS: u32 = 5;
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 /// Stands for the file with the private key.
 const KEY_PLACEHOLDER: &str = "KEY_FILE";
+/// Stands for the members' `--backup-url`.
+const URL_PLACEHOLDER: &str = "BACKUP_URL";
 
 /// One step of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,22 +85,12 @@ impl Recovery {
         steps
     }
 
-    /// Returns the step for clients that remember a revision, unless no write is lost. Forcing
-    /// replays the log, so it cannot bump the revision as a restore does.
+    /// Returns the step for clients that remember a revision, if a restart loses writes.
     fn client_restart(&self) -> Option<Step> {
-        let reason = match self.method {
-            Method::Restart if self.lost_in_directories().is_empty() => return None,
-            Method::Restart | Method::Force(_) => {
-                "The revision may go back, and a client that has seen a later one would miss new writes without an error."
-            }
-            Method::Database(_) | Method::Backup => {
-                "The restore bumps the revision, but a repeated restore needs a larger --bump-revision than the one before, \
-                 or the revision may go back."
-            }
-        };
-        let action =
-            "Restart all clients that watch or cache keys, such as Kubernetes API servers.";
-        Some(step(format!("{action} {reason}"), []))
+        let text = "Restart all clients that watch or cache keys, such as Kubernetes API servers. The revision may go back, \
+                    and a client that has seen a later one would miss new writes without an error.";
+        let goes_back = self.method == Method::Restart && !self.lost_in_directories().is_empty();
+        goes_back.then(|| step(text, []))
     }
 
     fn identification(&self) -> Step {
@@ -125,30 +115,17 @@ impl Recovery {
         let name = &first.name;
         let text = "Make sure that no other member of the old cluster can start again.";
         let mut steps = vec![step(text, [])];
-        let mut command = start(&home.live, first);
+        if !is_applied {
+            let mut text = format!("Make {name} a single-member cluster. This keeps its old data.");
+            if self.forgotten_history().is_some() {
+                text = format!(
+                    "{text} Replace {URL_PLACEHOLDER} with the members' --backup-url, or with '{NO_BACKUP}' if the backups are lost."
+                );
+            }
+            steps.push(step(text, [self.apply_command(first)]));
+        }
         let usual = "with its other usual flags";
         let mut text = format!("Start {name}, {usual}.");
-        if matches!(self.method, Method::Force(_)) && !is_applied {
-            steps.extend(self.forcing_preparations());
-            text = format!(
-                "Start {name} as a single-member cluster, {usual}. Remove --force-new-cluster before its next start."
-            );
-            command.push_str(" --force-new-cluster");
-        } else if !is_applied {
-            let aside = keep::move_aside(home);
-            let text = match aside {
-                Some(_) => "Move the old data aside, and restore.".to_owned(),
-                None => format!("Restore on the host of {name}; --name selects another member."),
-            };
-            let restore = self.restore_command(first);
-            steps.push(step(
-                text,
-                aside
-                    .into_iter()
-                    .chain([restore])
-                    .chain(keep::relink_database(home)),
-            ));
-        }
         // The files do not show whether the WAL is lost, or `--wal-dir` was forgotten.
         if home.lacks_wal && wal_flag(&home.live).is_empty() {
             text = format!(
@@ -156,60 +133,34 @@ impl Recovery {
                  put the old data back instead, and run recover again with --wal-dir."
             );
         }
-        steps.push(step(text, [command]));
+        steps.push(step(text, [start(&home.live, first)]));
         steps
     }
 
-    /// Returns the steps after which the first member obeys `--force-new-cluster`.
-    fn forcing_preparations(&self) -> Vec<Step> {
-        let home = self.home();
-        let mut steps = vec![if home.is_set_aside() {
-            let text = "Move any current data aside, and put a copy of the old data in its place.";
-            step(text, [keep::put_back(home)])
-        } else {
-            step("Keep a copy.", keep::copy(home))
-        }];
-        if home.has_corrupt_database {
-            let text = "Empty the corrupt database. The member rebuilds it from the WAL.";
-            steps.push(step(
-                text,
-                [format!("truncate -s 0 {}", path_word(&home.live.db()))],
-            ));
+    /// Returns the command that repeats this comparison, and applies its result.
+    fn apply_command(&self, first: &Member) -> String {
+        let mut words = vec!["etcdutl recover".to_owned()];
+        words.extend(self.survivors.iter().map(|it| path_word(&it.dir)));
+        let dirs = self.survivors.iter().map(|it| &it.live);
+        if dirs.clone().any(|it| !wal_flag(it).is_empty()) {
+            words.extend(dirs.map(|it| format!("--wal-dir {}", path_word(&it.wal))));
         }
-        if let Some(Plan::IgnoreForce(_)) = home.auto_join_step(true) {
-            let text =
-                "Delete the record that makes --auto-join ignore a repeated --force-new-cluster.";
-            let record = path_word(&home.live.marker(Marker::AutoJoin));
-            steps.push(step(text, [format!("rm -f {record}")]));
+        if let Some(backup) = &self.backup {
+            words.push(backup_flags(backup, self.method == Method::Backup));
+        } else if self.options.ignores_backups {
+            words.push(format!("--backup {NO_BACKUP}"));
+        } else if self.forgotten_history().is_some() {
+            words.push(format!("--backup {URL_PLACEHOLDER}"));
         }
-        steps
-    }
-
-    fn restore_command(&self, first: &Member) -> String {
-        let home = self.home();
-        let db = if home.is_set_aside() {
-            home.dirs.db()
-        } else {
-            keep::place(&home.live).db()
-        };
-        let restore = match self.restored() {
-            Some(backup) => restore_backup(backup, &home.live),
-            None => format!(
-                "etcdutl snapshot restore {} --skip-hash-check --bump-revision {DATABASE_BUMP} --mark-compacted",
-                path_word(&db)
-            ),
-        };
-        let cluster = shell_word(&initial_cluster([first]));
-        let token = self.token();
-        keep::restore_into(home, |dirs| {
-            let flags = identity_flags(dirs, first);
-            format!("{restore} {flags} --initial-cluster {cluster} --initial-cluster-token {token}")
-        })
-    }
-
-    /// Returns a cluster token that differs from the old one, so that old members are rejected.
-    pub(super) fn token(&self) -> String {
-        format!("recovered-at-{}", self.kept)
+        if let Bump::By(amount) = self.options.bump {
+            words.push(format!("--bump-revision {amount}"));
+        }
+        let name = shell_word(&first.name);
+        let urls = shell_word(&first.peer_urls.join(","));
+        words.push(format!(
+            "--name {name} --initial-advertise-peer-urls {urls} --apply"
+        ));
+        words.join(" ")
     }
 
     /// Returns the steps that need the first member to run.
@@ -377,29 +328,25 @@ fn credentials(uses_tls: bool, login: Login) -> Vec<&'static str> {
     uses_tls.then_some(tls).into_iter().chain(user).collect()
 }
 
-/// Returns the command that restores `backup` after the data in `live` has been moved aside.
-fn restore_backup(backup: &BackupEnd, live: &DataDir) -> String {
+/// Returns the flags with which another command reads the same `backup`. Only a restore needs its key.
+fn backup_flags(backup: &BackupEnd, is_restored: bool) -> String {
     let source = &backup.source;
-    let word = |text: &str, path: Option<PathBuf>| {
-        let moved = path.and_then(|path| keep::moved(live, &path));
-        moved.map_or_else(|| shell_word(text), |path| path_word(&path))
-    };
     let keys = source.identities.iter().map(|it| {
         if can_read_again(Path::new(it)) {
-            word(it, Some(it.into()))
+            shell_word(it)
         } else {
             KEY_PLACEHOLDER.to_owned()
         }
     });
-    let keys = keys.chain(backup.lacks_key().then(|| KEY_PLACEHOLDER.to_owned()));
+    let lacks_key = is_restored && backup.lacks_key();
+    let keys = keys.chain(lacks_key.then(|| KEY_PLACEHOLDER.to_owned()));
     let mut keys: String = keys.flat_map(|key| [" --identity ".into(), key]).collect();
     if !source.identities.is_empty() && !source.requires_encryption {
         keys.push_str(" --require-encryption=false");
     }
-    let url = word(&source.url, source.directory());
+    let url = shell_word(&source.url);
     let history = shell_word(&source.history);
-    let time = format_time(backup.manifest.time);
-    format!("etcdutl backup restore {url} --history {history} --to-time {time}{keys}")
+    format!("--backup {url} --history {history}{keys}")
 }
 
 /// Returns whether another command finds the same content at `path`.
@@ -408,7 +355,7 @@ fn can_read_again(path: &Path) -> bool {
     path.is_file() && !descriptors.iter().any(|it| path.starts_with(it))
 }
 
-pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {
+fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {
     let mut pairs = Vec::new();
     for Member {
         name, peer_urls, ..
@@ -419,18 +366,13 @@ pub(super) fn initial_cluster<'m>(members: impl IntoIterator<Item = &'m Member>)
     pairs.join(",")
 }
 
-/// Returns the flags that the server and a restore have in common.
-fn identity_flags(dirs: &DataDir, member: &Member) -> String {
+/// Returns the command that starts a member.
+fn start(dirs: &DataDir, member: &Member) -> String {
     let name = shell_word(&member.name);
     let dir = path_word(&dirs.root);
     let wal = wal_flag(dirs);
     let urls = shell_word(&member.peer_urls.join(","));
-    format!("--name {name} --data-dir {dir}{wal} --initial-advertise-peer-urls {urls}")
-}
-
-/// Returns the command that starts a member.
-fn start(dirs: &DataDir, member: &Member) -> String {
-    let flags = identity_flags(dirs, member);
+    let flags = format!("--name {name} --data-dir {dir}{wal} --initial-advertise-peer-urls {urls}");
     let peers = listen_urls(&member.peer_urls);
     let command = format!("etcd {flags} --listen-peer-urls {peers}");
     if member.client_urls.is_empty() {

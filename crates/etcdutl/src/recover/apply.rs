@@ -1,21 +1,37 @@
 //! `etcdutl recover --apply`: turns one data directory into a single-member cluster.
 //!
-//! The new `member` directory is built next to the old one and swapped in at the end. The old one
-//! stays, unchanged, under another name.
+//! Whatever the source, the result is a database and an empty WAL that starts at a snapshot, so a new
+//! member never receives the old log. It is built next to the old files and swapped in at the end.
+//! The old files stay, unchanged, under another name.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use backup::read::Leases;
-use data_dir::{DataDir, Kept, Marker, OtherFiles, Replacement};
-use disk::{Fs, OpenOptions};
+use api::etcdserverpb::Metadata;
+use api::raftpb::HardState;
+use data_dir::{DataDir, Kept, Replacement, forks_after_forcing};
+use disk::Fs;
 use membership::{Member, Membership};
+use prost::Message as _;
+use wal::WalSnapshot;
 
-use super::advice::{DATABASE_BUMP, initial_cluster};
-use super::{Method, Recovery};
-use crate::backups::{Backups, Bump};
-use crate::check::Inspection;
-use crate::{Error, Interrupt, Progress, Restore, snapshot_file};
+use super::Recovery;
+use super::source::State;
+use crate::legacy::create_empty_wal;
+use crate::restore::rewrite::{Change, NewRevision, rewrite};
+use crate::restore::save_snapshot_file;
+use crate::{Error, Interrupt, bump, clock};
+
+/// Where the recovered cluster continues.
+#[derive(Clone, Copy, Debug)]
+pub struct Continuation {
+    /// The number that was added to the revision.
+    pub bump: u64,
+    /// The new revision.
+    pub revision: i64,
+    /// The new term.
+    pub term: u64,
+}
 
 impl Recovery {
     /// Prepares the directory of the first member. Returns where its old content is kept, if it had
@@ -24,10 +40,6 @@ impl Recovery {
         let live = self.home().live.clone();
         // A missing WAL would otherwise show as an unknown member.
         live.require_volumes()?;
-        if live.has_separate_wal() {
-            let advice = "--apply cannot replace a separate WAL directory; run the commands that recover prints without it";
-            return Err(Error::Other(advice.to_owned()));
-        }
         let Some(first) = self.first_member() else {
             return Err(Error::Other(format!(
                 "{} does not say which member it belongs to; pass --name and --initial-advertise-peer-urls",
@@ -36,9 +48,19 @@ impl Recovery {
         };
         let fs = live.file_system_to_create();
         let replacement = Replacement::begin(fs.as_ref(), &live, Kept::BeforeRecovery)?;
-        self.build(&fs, replacement.staged(), &first, interrupt)?;
+        let new = replacement.staged();
+        let state = match self.restored() {
+            Some(backup) => State::of_backup(backup, &fs, new, interrupt)?,
+            None => State::of_directory(self.home(), &fs, new, interrupt)?,
+        };
+        let end = state.end;
+        let continuation = self.write(&fs, new, first, state, interrupt)?;
         interrupt.check()?;
         let kept = replacement.finish()?;
+        self.continuation = Some(continuation);
+        // A damaged WAL can yield other entries than its summary has promised.
+        self.kept = end;
+        self.lost = self.loss();
         // Data that was set aside inside `member` may have moved with it.
         for data in &mut self.set_aside {
             if let (Some(kept), Ok(name)) = (kept.first(), data.dir.strip_prefix(&live.member))
@@ -50,97 +72,91 @@ impl Recovery {
         Ok(kept)
     }
 
-    /// Writes the data directory `new`.
-    fn build(
+    /// Makes `first` the only member of the directory `new`, which has the database of `state`.
+    fn write(
         &self,
         fs: &Arc<dyn Fs>,
         new: &DataDir,
-        first: &Member,
+        first: Member,
+        state: State,
         interrupt: &Interrupt,
-    ) -> Result<(), Error> {
-        let old = &self.home().dirs;
-        let restore = Restore {
-            snapshot: old.db(),
-            data_dir: new.root.clone(),
-            wal_dir: Some(new.wal.clone()),
-            name: first.name.clone(),
-            initial_cluster: initial_cluster([first]),
-            initial_cluster_token: self.token(),
-            initial_advertise_peer_urls: first.peer_urls.join(","),
-            skip_hash_check: true,
-            initial_memory_map_size: 0,
-            bump_revision: DATABASE_BUMP,
+    ) -> Result<Continuation, Error> {
+        let members = self.named_members(first);
+        let own = members.local().expect("it is among them");
+        let others = members.members().map(|it| it.id).filter(|id| *id != own.id);
+        let removed: Vec<u64> = others.chain(members.removed()).collect();
+        let continuation = self.continuation_after(&state)?;
+        let alone = Membership::of(members.settings(), [own.clone()], [], None);
+        let indexes = self.remnants.iter().map(|it| it.last);
+        let last = indexes.fold(state.end.index, u64::max);
+        let position = WalSnapshot {
+            // A simple token contains an index. A member waits for that before it rejects the token,
+            // for longer than most clients do, and they would never log in again.
+            index: last.saturating_add(continuation.bump).saturating_add(1),
+            term: continuation.term,
+            conf_state: Some(alone.conf_state()),
         };
-        match (self.method, &self.backup) {
-            (Method::Backup, Some(backup)) => {
-                let mut backups = Backups::open(&backup.source, interrupt)?;
-                let leases = Leases::Keep;
-                let others = OtherFiles::Reject;
-                let bump = Bump::Automatic;
-                backups.restore_data_dir(backup.target, leases, &restore, others, bump)?;
-            }
-            (Method::Database(_), _) => {
-                restore.run(interrupt)?;
-                old.copy_marker(fs.as_ref(), Marker::BackupHistory, new)?;
-                new.end_backup_history(fs.as_ref())?;
-            }
-            (Method::Force(_), _) => {
-                if fs.exists(&old.snap) && !self.home().has_corrupt_database {
-                    copy_files(fs.as_ref(), &old.snap, &new.snap, interrupt)?;
-                }
-                copy_files(fs.as_ref(), &old.wal, &new.wal, interrupt)?;
-                old.copy_markers(fs.as_ref(), new)?;
-                force(fs, new, self.home())?;
-            }
-            _ => {
-                let reason = "the directories form a quorum and need no change";
-                return Err(Error::Other(reason.to_owned()));
-            }
+        let change = Change {
+            members: std::slice::from_ref(own),
+            removed: &removed,
+            version: state.version,
+            cluster_id: members.cluster_id(),
+            position: &position,
+            revision: NewRevision::after(state.revision, continuation.bump)?,
+            is_verified: self.restored().is_some(),
+        };
+        let written = rewrite(fs, &new.db(), &change, interrupt)?;
+        self.write_markers(fs.as_ref(), new, &members, &state)?;
+        let document = v2store::Cluster::from(&written).to_document_with(state.v2);
+        save_snapshot_file(fs, &new.snap, &position, document)?;
+        let ids = Metadata {
+            node_id: own.id,
+            cluster_id: members.cluster_id(),
+        };
+        let ids = ids.encode_to_vec();
+        let options = wal::Options::for_tools();
+        let no_vote = HardState::default();
+        create_empty_wal(fs, &new.wal, &ids, &position, &no_vote, options)?;
+        Ok(continuation)
+    }
+
+    /// Returns a revision and a term that are above those of all copies, and of the lost members.
+    fn continuation_after(&self, state: &State) -> Result<Continuation, Error> {
+        let trusted = self.survivors.iter().zip(&self.remnants);
+        let trusted = trusted.filter(|(_, remnant)| !remnant.is_suspect);
+        let contents = trusted.filter_map(|(it, _)| it.content.as_ref());
+        let backed_up = self.backup.iter().map(|backup| backup.last_revision);
+        let newer = self.newer().iter().map(|it| it.history.last.revision);
+        let revisions = contents.map(crate::check::Content::revision);
+        let highest = revisions.chain(backed_up).chain(newer).max().unwrap_or(0);
+        let amount = (self.options.bump).amount(state.revision, highest, clock::now())?;
+        let revision = bump::add(state.revision, amount)?;
+
+        let voted = self.survivors.iter().map(|it| it.log.state.term);
+        let logged = (self.remnants.iter()).map(|it| it.last_term.max(it.applied_term));
+        let term = voted.chain(logged).fold(state.end.term, u64::max);
+        Ok(Continuation {
+            bump: amount,
+            revision,
+            term: bump::term(revision, term),
+        })
+    }
+
+    /// Records where the log has left that of the old `members`, and that their backups end there.
+    fn write_markers(
+        &self,
+        fs: &dyn Fs,
+        new: &DataDir,
+        members: &Membership,
+        state: &State,
+    ) -> Result<(), Error> {
+        let mut earlier = self.home().state.forks.clone();
+        earlier.retain(|_| !self.is_superseded());
+        let mut forks = forks_after_forcing(earlier, members, state.end.index);
+        if let Some(fork) = forks.last_mut() {
+            fork.terms.clone_from(&state.terms);
         }
-        Ok(())
+        new.write_forks(fs, &forks)?;
+        Ok(new.end_backup_history(fs)?)
     }
-}
-
-/// Copies the files of a directory durably, except temporary ones and broken links.
-fn copy_files(fs: &dyn Fs, from: &Path, to: &Path, interrupt: &Interrupt) -> Result<(), Error> {
-    disk::create_dir_durably(fs, to, 0o700).map_err(Error::file("mkdir", to))?;
-    let mut entries = fs.read_dir(from).map_err(Error::file("open", from))?;
-    entries.retain(|entry| !entry.is_dir && !entry.name.contains("tmp"));
-    entries.retain(|entry| fs.exists(&from.join(&entry.name)));
-    let open = |path: &Path, how| fs.open(path, how).map_err(Error::file("open", path));
-    for entry in entries {
-        let from = from.join(&entry.name);
-        let to = to.join(&entry.name);
-        let source = open(&from, OpenOptions::read())?;
-        let target = open(&to, OpenOptions::create())?;
-        let len = source.len().map_err(Error::file("stat", &from))?;
-        let progress = Progress::new(interrupt, "copying", len);
-        snapshot_file::each_chunk(source.as_ref(), &from, len, |offset, chunk| {
-            let written = target.write_all_at(chunk, offset);
-            written.map_err(Error::file("write", &to))?;
-            progress.reached(offset)
-        })?;
-        target.sync_all().map_err(Error::file("sync", &to))?;
-    }
-    fs.sync_dir(to).map_err(Error::file("sync", to))
-}
-
-/// Does what a start with `--force-new-cluster` does.
-fn force(fs: &Arc<dyn Fs>, dirs: &DataDir, old: &Inspection) -> Result<(), Error> {
-    let applied = old.applied();
-    let empty = Membership::new(old.log.settings());
-    let content = old.content.as_ref().filter(|_| applied > 0);
-    let members = content.map_or(&empty, |it| &it.review.members);
-    let start = wal::newest_snapshot(fs.as_ref(), &dirs.wal)?.unwrap_or_default();
-    if start.index > applied {
-        let advice = "the member has not installed its last snapshot; start it with --force-new-cluster instead";
-        return Err(Error::Other(advice.to_owned()));
-    }
-    let options = wal::Options {
-        applied,
-        ..wal::Options::for_tools()
-    };
-    let (mut wal, mut log) = wal::Wal::open(Arc::clone(fs), &dirs.wal, &start, options)?;
-    dirs.force_new_cluster(fs.as_ref(), &mut wal, &mut log, members, applied)?;
-    Ok(wal.close()?)
 }

@@ -1,10 +1,11 @@
 //! What a continuous backup offers to a recovery.
 
-use backend::{Bucket, Source as _};
+use backend::{Bucket, Position, Source as _};
 use backup::{History, Id, Manifest, Span, Target};
+use go_compat::Hex;
 use membership::{Member, Version};
 
-use super::origin::own_history;
+use super::origin::{own_history, recorded_url};
 use crate::backups::{Backups, Source, ends};
 use crate::check::Inspection;
 use crate::lineage::{Lineage, Outline};
@@ -25,6 +26,8 @@ pub struct BackupEnd {
     pub last_revision: i64,
     /// The members at that moment. Empty if they cannot be read, as without the key.
     pub members: Vec<Member>,
+    /// The removed IDs at that moment, if they can be read.
+    pub removed: Vec<u64>,
     /// The cluster version at that moment, if it can be read.
     pub cluster_version: Option<Version>,
     /// The authentication and the alarms at that moment.
@@ -92,6 +95,7 @@ impl BackupEnd {
             target: Target::Time(end.time),
             last_revision: line.names().last().unwrap_or(&ends(history).1).revision,
             members: Vec::new(),
+            removed: Vec::new(),
             cluster_version: None,
             restrictions: Restrictions::default(),
             problem: None,
@@ -107,6 +111,28 @@ impl BackupEnd {
             found.problem = Some(error.to_string());
         }
         Ok(found)
+    }
+
+    /// Like [`Self::find`], for the URL that the `survivors` record. Returns `None` unless that is a
+    /// readable directory: a bucket needs the operator's credentials.
+    pub fn find_recorded(
+        mut source: Source,
+        survivors: &[Inspection],
+        interrupt: &Interrupt,
+    ) -> Option<Self> {
+        source.url = recorded_url(survivors)?;
+        source.directory()?;
+        let found = Self::find(source, survivors, interrupt);
+        let warn = |error: &Error| tracing::warn!(%error, "failed to read the member's backups");
+        found.inspect_err(warn).ok()
+    }
+
+    /// Returns the last entry that can be restored.
+    pub fn position(&self) -> Position {
+        Position {
+            index: self.manifest.end.index,
+            term: self.manifest.end.term,
+        }
     }
 
     /// Returns whether the backup is encrypted, and no key was given.
@@ -128,6 +154,9 @@ impl BackupEnd {
         let mut add = |_: &[u8], json: &[u8]| self.members.extend(Member::from_json(json));
         let listed = buckets.for_each(Bucket::Members, &mut add);
         listed.map_err(|error| Error::Other(error.to_string()))?;
+        let removed = buckets.pairs(Bucket::MembersRemoved).into_keys();
+        let removed = removed.filter_map(|id| Hex::parse(str::from_utf8(id).ok()?));
+        self.removed = removed.collect();
         self.restrictions = Restrictions::read(&buckets)?;
         let version = buckets
             .get(Bucket::Cluster, b"clusterVersion")

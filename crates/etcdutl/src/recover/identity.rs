@@ -1,13 +1,14 @@
-//! The first member of the recovered cluster: its directory, its name and its URLs.
+//! The first member of the recovered cluster: its directory, its name, its URLs and its IDs.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use data_dir::recovery::best_informed;
-use membership::Member;
+use membership::{Member, Membership, Settings};
 
 use super::{Method, Recovery};
-use crate::Error;
 use crate::check::Inspection;
+use crate::clock;
 
 /// The flags that describe the first member. Both may be empty.
 #[derive(Clone, Debug, Default)]
@@ -41,13 +42,13 @@ impl Recovery {
             return &self.survivors[at];
         }
         let known = || (self.survivors.iter()).filter_map(|it| Some((it, self.member_of(it)?)));
-        let named = known().find(|(_, member)| member.name == self.identity.name);
+        let named = known().find(|(_, member)| member.name == self.options.identity.name);
         (named.or_else(|| known().next())).map_or(&self.survivors[0], |(it, _)| it)
     }
 
     /// Returns the first member, unless neither the files nor the flags say who it is.
     pub(super) fn first_member(&self) -> Option<Member> {
-        let Identity { name, peer_urls } = &self.identity;
+        let Identity { name, peer_urls } = &self.options.identity;
         let is_meant = |member: &Member| member.name == *name || member.peer_urls == *peer_urls;
         let old = self.old_members().into_iter().map(named).find(is_meant);
         let mut member = old.or_else(|| self.default_member()).unwrap_or_default();
@@ -73,7 +74,8 @@ impl Recovery {
             // Its URLs may have changed since the directory was last used.
             return Some(find(&|member| member.name == own.name).map_or(own, named));
         }
-        let is_described = !self.identity.name.is_empty() || !self.identity.peer_urls.is_empty();
+        let is_described =
+            !self.options.identity.name.is_empty() || !self.options.identity.peer_urls.is_empty();
         if is_described && end.members.len() > 1 {
             return None;
         }
@@ -91,12 +93,16 @@ impl Recovery {
         self.survivors.push(Inspection::vacant(&place, None));
     }
 
-    /// Returns a directory for a member that starts empty. The token makes it differ from what an
+    /// Returns a directory for a member that starts empty. The index makes it differ from what an
     /// earlier recovery has left on the member's host. Hosts tend to have the same layout, so it
     /// lies next to the survivor's, or inside it if only that has the right owner and volume. Without
     /// a survivor, it lies in the working directory.
     pub(super) fn new_directory(&self, name: &str) -> PathBuf {
-        let stem = format!("{}.{}", name.replace('/', "_"), self.token());
+        let stem = format!(
+            "{}.recovered-at-{}",
+            name.replace('/', "_"),
+            self.kept.index
+        );
         let home = (!self.survivors.is_empty()).then(|| &self.home().live);
         let place = home.and_then(|home| {
             let mut place = std::path::absolute(&home.root).ok()?;
@@ -108,20 +114,51 @@ impl Recovery {
         data_dir::unused_name(&place.unwrap_or_default().join(stem), ".etcd")
     }
 
-    /// Fails if the flags contradict a directory that keeps its member.
-    pub(super) fn check_identity(&self) -> Result<(), Error> {
-        let home = self.home();
-        let kept = (self.member_of(home)).filter(|_| matches!(self.method, Method::Force(_)));
-        let differs = |(a, b): &(Member, Member)| a.name != b.name || a.peer_urls != b.peer_urls;
-        let Some((own, _)) = kept.zip(self.first_member()).filter(differs) else {
-            return Ok(());
+    /// Returns every member that a copy names, even in an uncommitted entry, and all removed IDs.
+    /// `first` is the local member, as a voter.
+    pub(super) fn named_members(&self, mut first: Member) -> Membership {
+        let mut named = BTreeMap::new();
+        let mut removed = BTreeSet::new();
+        for it in &self.survivors {
+            let id = it.log.ids.node_id;
+            let owner = Member {
+                id,
+                ..Member::default()
+            };
+            named.entry(id).or_insert(owner);
+            let stored = it.content.iter().flat_map(|it| it.stored.members.members());
+            let all = it.log.members.additions(u64::MAX).chain(stored);
+            named.extend(
+                all.chain(it.members.members())
+                    .map(|it| (it.id, it.clone())),
+            );
+            removed.extend(it.members.removed());
+        }
+        if let Some(backup) = &self.backup {
+            named.extend(backup.members.iter().map(|it| (it.id, it.clone())));
+            removed.extend(&backup.removed);
+        }
+        named.retain(|id, _| *id != 0 && !removed.contains(id));
+        let all_ids: Vec<u64> = named.keys().chain(&removed).copied().collect();
+        // Only the directory that is replaced proves that no other member runs with this ID.
+        if first.id != self.home().log.ids.node_id || !named.contains_key(&first.id) {
+            first.id = membership::member_id(&first.peer_urls, "recovered", Some(clock::now()));
+        }
+        first.is_learner = false;
+        let settings = Settings {
+            local_id: first.id,
+            cluster_id: (self.cluster_id()).unwrap_or_else(|| membership::cluster_id(&all_ids)),
+            ..self.home().log.settings()
         };
-        Err(Error::Other(format!(
-            "{} keeps its member {} at {}; leave out --name and --initial-advertise-peer-urls",
-            home.dir.display(),
-            own.name,
-            go_compat::quote(&own.peer_urls.join(","))
-        )))
+        named.insert(first.id, first);
+        Membership::of(settings, named.into_values(), removed, None)
+    }
+
+    /// Returns the cluster ID. Only a WAL and a backup record it.
+    pub(super) fn cluster_id(&self) -> Option<u64> {
+        let logged = self.survivors.iter().map(|it| it.log.ids.cluster_id);
+        let backed_up = self.backup.iter().map(|it| it.manifest.cluster.0);
+        backed_up.chain(logged).find(|id| *id != 0)
     }
 }
 

@@ -11,7 +11,7 @@ impl Recovery {
     /// Returns which copy holds the most.
     pub fn choice(&self) -> String {
         let dir = self.home().dir.display();
-        let index = self.kept;
+        let index = self.kept.index;
         let revision = self.revision();
         let most = format!("holds the most: entries up to {index}, revision {revision}");
         let choice = match self.method {
@@ -33,7 +33,7 @@ impl Recovery {
 
     /// Returns what the recovery loses.
     pub(super) fn loss(&self) -> String {
-        let index = self.kept;
+        let index = self.kept.index;
         let mut parts = self.lost_in_backups();
         parts.extend(self.lost_in_directories());
         if self.method != Method::Backup && self.content().is_none() {
@@ -95,10 +95,10 @@ impl Recovery {
             _ => self.discarded_entries(),
         };
         if count > 0 {
-            let first = self.kept + 1;
-            let last = self.kept + count;
+            let first = self.kept.index + 1;
+            let last = self.kept.index + count;
             parts.push(format!(
-                "entries {first} to {last}, which may have been acknowledged but are uncommitted or unreadable here"
+                "entries {first} to {last}, which may have been acknowledged but are only in a damaged copy"
             ));
         }
         if self.method == Method::Restart {
@@ -116,7 +116,7 @@ impl Recovery {
             parts.extend(self.is_unknown_to_backup(survivor).then(|| {
                 format!(
                     "any writes that only {dir} has, if a forced cluster has removed its member and written the backup \
-                     (to keep them, leave out --backup)"
+                     (to keep them, pass --backup=none)"
                 )
             }));
             let is_compared = (self.survivors.iter()).any(|it| it.dirs.member == live.member);
@@ -142,7 +142,12 @@ impl Recovery {
     pub fn notes(&self) -> Vec<String> {
         let note = "the backup is encrypted; pass --identity to read its members, its users and its alarms";
         let locked = self.restored().filter(|end| end.lacks_key()).map(|_| note);
-        let notes = locked.into_iter().chain(self.restrictions().alarms());
+        let note = "only a WAL or a backup records the cluster ID; it is derived from the members' IDs, and changes if members were ever added";
+        let derived = self.cluster_id().is_none().then_some(note);
+        let notes = locked
+            .into_iter()
+            .chain(derived)
+            .chain(self.restrictions().alarms());
         notes.map(str::to_owned).collect()
     }
 }

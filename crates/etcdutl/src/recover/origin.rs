@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use backup::Id;
-use backup::write::Marker;
+use backup::write::{MarkerContent, Marker};
 use go_compat::Hex;
 use membership::{Change, Membership};
 
@@ -33,6 +33,23 @@ fn history(survivor: &Inspection) -> Option<(Id, bool)> {
 /// Returns the history that a directory's cluster has written to.
 pub(super) fn own_history(survivor: &Inspection) -> Option<Id> {
     history(survivor).and_then(|(id, is_restored)| (!is_restored).then_some(id))
+}
+
+/// Returns the URL to which the cluster of the `survivors` has written its backups, if one records it.
+pub(super) fn recorded_url(survivors: &[Inspection]) -> Option<String> {
+    let writers = survivors.iter().filter(|it| own_history(it).is_some());
+    let mut markers =
+        writers.filter_map(|it| it.dirs.backup_marker::<MarkerContent>(&disk::RealFs));
+    markers.find_map(|marker| marker.history.url)
+}
+
+/// Returns whether a recovery has already put all of `backup` into a directory.
+pub(super) fn was_recovered_from(survivor: &Inspection, backup: &BackupEnd) -> bool {
+    let fork = survivor.state.forks.last();
+    history(survivor) == Some((backup.manifest.history, true))
+        && survivor.log.ids.cluster_id == backup.manifest.cluster.0
+        && fork.is_some_and(|fork| fork.index >= backup.manifest.end.index)
+        && survivor.remnant().is_usable()
 }
 
 pub(super) fn copies<'a>(
@@ -70,7 +87,7 @@ pub(super) fn check_comparable(
     let mut pairs = (all.iter()).flat_map(|one| all.iter().map(move |other| (one, other)));
     if let Some((_, facts)) = pairs.find_map(|(one, other)| missed_change(one, other)) {
         return Err(Error::Other(format!(
-            "{facts}; their logs have diverged, as after --force-new-cluster, and cannot be merged. Pass only the copies \
+            "{facts}; their logs have diverged, as after a recovery or --force-new-cluster, and cannot be merged. Pass only the copies \
              of one side; the writes that only the other side has are lost"
         )));
     }
@@ -111,7 +128,13 @@ pub(super) fn missed_change(one: &Inspection, other: &Inspection) -> Option<(u64
     } else {
         ("added", "does not know it")
     };
-    let end = other.committed();
+    // After a fork, no leader has overruled the uncommitted entries of the other side.
+    let is_forked = one.state.forks.iter().any(|it| it.removed.contains(&id));
+    let end = if is_forked {
+        other.committed().max(other.log.last_index())
+    } else {
+        other.committed()
+    };
     let one = one.dir.display();
     let other = other.dir.display();
     let id = Hex(id);

@@ -7,7 +7,7 @@ use std::path::Path;
 use data_dir::DataDir;
 use go_compat::shell_word;
 
-use super::keep::path_word;
+use super::words::path_word;
 
 /// Returns the command with which root creates `dir` for the user of the member in `model`, unless
 /// that is root too. A member that root starts gives its files the owner of its data directory.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use data_dir::DataDir;
 
-use super::keep::{path_word, wal_flag};
+use super::words::{path_word, wal_flag};
 use super::{Recovery, origin};
 use crate::check::Inspection;
 use crate::{Error, Interrupt, files};
@@ -89,7 +89,7 @@ impl Recovery {
         let last_write = old.dirs.read_contents(&files::real(), 0).last_write;
         let pairs = (self.survivors.iter()).flat_map(|it| [(it, &old), (&old, it)]);
         let mut missed = pairs.filter_map(|(one, other)| origin::missed_change(one, other));
-        if last_write > self.kept || missed.any(|(index, _)| index <= last_write) {
+        if last_write > self.kept.index || missed.any(|(index, _)| index <= last_write) {
             return Ok(true);
         } else if !old.has_wal {
             return unknown("its WAL was not found");

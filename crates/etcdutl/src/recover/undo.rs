@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use data_dir::{DataDir, Link, Replacement};
 
-use super::keep::{path_word, wal_flag};
+use super::words::{path_word, wal_flag};
 use crate::Error;
 
 /// Returns the command that puts back what a replacement in `live` has `kept`, if anything.

@@ -11,7 +11,7 @@ use crate::{Error, Interrupt, Progress};
 
 /// Whether the copy's checksum was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Digest {
+pub(crate) enum Digest {
     /// The copy is identical to what the server sent.
     Verified,
     /// The check was skipped.
@@ -19,7 +19,7 @@ pub(super) enum Digest {
 }
 
 /// Copies the database of a snapshot to `path`, without the trailing checksum.
-pub(super) fn copy(
+pub(crate) fn copy(
     fs: &dyn Fs,
     from: &Path,
     path: &Path,

@@ -3,9 +3,9 @@
 //! All files are written to staging directories that a member ignores, synced, and renamed at the
 //! end. An interrupt, a kill or a corrupt snapshot therefore leaves the destination as it was.
 
-mod copy;
+pub(crate) mod copy;
 mod provenance;
-mod rewrite;
+pub(crate) mod rewrite;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,9 +22,10 @@ use prost::Message as _;
 use wal::WalSnapshot;
 use wal::snap::Snapshotter;
 
+use self::rewrite::NewRevision;
 use crate::{Error, Interrupt};
 
-/// The term of the initial entries in a restored WAL.
+/// The term of the initial entries in a restored WAL, by which a member recognizes such a log.
 const INITIAL_TERM: u64 = 1;
 
 /// Options of `snapshot restore`. The fields correspond to its flags.
@@ -49,8 +50,9 @@ pub struct Restore {
 pub(crate) struct Filled {
     /// Whether its pages are known to be intact.
     pub is_verified: bool,
-    /// Added to its last revision, which is then marked as compacted; 0 does neither.
-    pub bump: u64,
+    pub revision: NewRevision,
+    /// The term after which the new cluster holds its first election.
+    pub term: u64,
     /// Appended to the cluster's token. If it describes the data, members that were restored
     /// differently get different cluster IDs, and reject each other.
     pub token_suffix: String,
@@ -89,7 +91,11 @@ impl Restore {
             let digest = copy::copy(fs.as_ref(), snapshot, path, skip_check, interrupt)?;
             let filled = Filled {
                 is_verified: digest == copy::Digest::Verified,
-                bump: self.bump_revision,
+                revision: match self.bump_revision {
+                    0 => NewRevision::Same,
+                    amount => NewRevision::PastLastRecord(amount),
+                },
+                term: INITIAL_TERM,
                 token_suffix: String::new(),
                 backup_history: None,
             };
@@ -132,9 +138,11 @@ impl Restore {
         };
         let change = rewrite::Change {
             members: &new_cluster.members,
+            removed: &[],
+            version: None,
             cluster_id: new_cluster.cluster_id,
             position: &position,
-            bump: filled.bump,
+            revision: filled.revision,
             is_verified: filled.is_verified,
         };
         let membership = rewrite::rewrite(fs, &stage.staged().db(), &change, interrupt)?;
@@ -145,6 +153,7 @@ impl Restore {
             &new_cluster,
             &position,
             &membership,
+            filled.term,
         )?;
         interrupt.check()?;
         stage.finish()?;
@@ -221,6 +230,7 @@ fn write_log(
     new_cluster: &NewCluster,
     position: &WalSnapshot,
     membership: &Membership,
+    term: u64,
 ) -> Result<(), Error> {
     let metadata = Metadata {
         node_id: new_cluster.own_id,
@@ -228,26 +238,27 @@ fn write_log(
     };
     let mut log = wal::Wal::create(fs.clone(), &dirs.wal, &metadata.encode_to_vec(), options)?;
     let state = HardState {
-        term: INITIAL_TERM,
+        term,
         vote: new_cluster.members.first().map_or(0, |member| member.id),
         commit: position.index,
     };
     log.save(Some(&state), &new_cluster.entries())?;
-    save_snapshot_file(fs, &dirs.snap, position, membership)?;
+    let document = v2store::Cluster::from(membership).to_document();
+    save_snapshot_file(fs, &dirs.snap, position, document)?;
     log.save_snapshot(position)?;
     log.close()?;
     Ok(())
 }
 
-/// Writes the `.snap` file of a snapshot record.
+/// Writes the `.snap` file of a snapshot record, with the `document` of a v2 store.
 pub(crate) fn save_snapshot_file(
     fs: &Arc<dyn Fs>,
     dir: &Path,
     position: &WalSnapshot,
-    membership: &Membership,
+    document: Vec<u8>,
 ) -> Result<(), Error> {
     let snapshot = Snapshot {
-        data: v2store::Cluster::from(membership).to_document().into(),
+        data: document.into(),
         metadata: SnapshotMetadata {
             conf_state: position.conf_state.clone().unwrap_or_default(),
             index: position.index,

@@ -25,6 +25,7 @@ pub(super) fn marker(fs: &Arc<dyn Fs>, snapshot: &Path, copy: &Path) -> MarkerCo
         marker: None,
         former_members: members.unwrap_or_default(),
         unsaved_since: modified.map(Time::from_unix),
+        url: None,
     }
 }
 

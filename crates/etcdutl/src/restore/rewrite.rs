@@ -11,23 +11,45 @@ use mvcc::{Revision, SCHEDULED_COMPACTION};
 use wal::WalSnapshot;
 
 use crate::files::Database;
-use crate::{Error, Interrupt, defrag, pages};
+use crate::{Error, Interrupt, bump, defrag, pages};
+
+/// The revision of the new cluster. If it is raised, it is also marked as compacted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NewRevision {
+    Same,
+    /// This far past the last record, as in etcd's tool. A compaction may have deleted later ones.
+    PastLastRecord(u64),
+    Exactly(i64),
+}
+
+impl NewRevision {
+    /// Returns the revision that is `amount` past the `current` one.
+    pub fn after(current: i64, amount: u64) -> Result<Self, Error> {
+        match amount {
+            0 => Ok(Self::Same),
+            _ => bump::add(current, amount).map(Self::Exactly),
+        }
+    }
+}
 
 /// The changes to make to a snapshot's database.
-pub(super) struct Change<'c> {
+pub(crate) struct Change<'c> {
     /// The new members, which replace the old ones.
     pub members: &'c [Member],
+    /// The IDs that must never be members again.
+    pub removed: &'c [u64],
+    /// The cluster version, unless the stored one stays.
+    pub version: Option<Version>,
     pub cluster_id: u64,
     /// The position at which the new WAL starts.
     pub position: &'c WalSnapshot,
-    /// Added to the last revision, which is then marked as compacted; 0 does neither.
-    pub bump: u64,
+    pub revision: NewRevision,
     /// Whether the snapshot's checksum was verified. If not, page errors fail the restore.
     pub is_verified: bool,
 }
 
 /// Changes the database in one commit, and defragments it if etcd could panic on it. Returns the new membership.
-pub(super) fn rewrite(
+pub(crate) fn rewrite(
     fs: &Arc<dyn Fs>,
     path: &Path,
     change: &Change<'_>,
@@ -55,10 +77,8 @@ pub(super) fn rewrite(
         tx.create_bucket(bucket.name().as_bytes())?;
     }
     let mut records = PendingWrites::default();
-    if change.bump > 0 {
-        bump(&tx, change.bump, &mut records)?;
-    }
-    let membership = add_initial_members(change, &mut records);
+    raise_revision(&tx, change.revision, &mut records)?;
+    let membership = write_membership(change, &mut records)?;
     let position = Position {
         index: change.position.index,
         term: change.position.term,
@@ -78,8 +98,8 @@ pub(super) fn rewrite(
     Ok(membership)
 }
 
-/// Adds the initial members and returns the resulting membership.
-fn add_initial_members(change: &Change<'_>, records: &mut PendingWrites) -> Membership {
+/// Writes the records of the new membership, and returns it.
+fn write_membership(change: &Change<'_>, records: &mut PendingWrites) -> Result<Membership, Error> {
     let mut membership = Membership::new(Settings {
         // As in etcd's tool, there is no local member.
         local_id: 0,
@@ -94,26 +114,33 @@ fn add_initial_members(change: &Change<'_>, records: &mut PendingWrites) -> Memb
         };
         membership.apply(&add, Persist::Backend(records));
     }
-    membership
+    for id in change.removed {
+        membership.apply(&membership::Change::Remove(*id), Persist::Backend(records));
+    }
+    if let Some(version) = change.version {
+        let set = membership.set_version(&version.to_string(), Persist::Backend(records));
+        set.map_err(|error| Error::Other(error.to_string()))?;
+    }
+    Ok(membership)
 }
 
 /// Skips past revisions that clients may have seen after the snapshot was taken.
-fn bump(tx: &bbolt::WriteTx, bump: u64, records: &mut PendingWrites) -> Result<(), Error> {
-    let keys = tx
-        .view(Bucket::Key.name().as_bytes())?
-        .ok_or(bbolt::Error::BucketNotFound)?;
-    let last = match keys.cursor().last()? {
-        Some((key, _)) => Revision::parse(key)?.0.main,
-        None => 0,
+fn raise_revision(
+    tx: &bbolt::WriteTx,
+    revision: NewRevision,
+    records: &mut PendingWrites,
+) -> Result<(), Error> {
+    let (last, new) = match revision {
+        NewRevision::Same => return Ok(()),
+        NewRevision::PastLastRecord(amount) => {
+            let last = last_record(tx)?;
+            (last, bump::add(last, amount)?)
+        }
+        NewRevision::Exactly(new) => (last_record(tx)?, new),
     };
-    let new = last.checked_add_unsigned(bump).ok_or_else(|| {
-        Error::Other(format!(
-            "--bump-revision={bump} exceeds the maximum revision"
-        ))
-    })?;
     tracing::info!(
         "latest-revision" = last,
-        "bump-amount" = bump,
+        "bump-amount" = new.abs_diff(last),
         "new-latest-revision" = new,
         "bumping latest revision"
     );
@@ -123,6 +150,17 @@ fn bump(tx: &bbolt::WriteTx, bump: u64, records: &mut PendingWrites) -> Result<(
     tracing::info!(revision = new, "marking revision compacted");
     records.put(Bucket::Meta, SCHEDULED_COMPACTION, key);
     Ok(())
+}
+
+/// Returns the revision of the last record, or 0 if there is none.
+fn last_record(tx: &bbolt::WriteTx) -> Result<i64, Error> {
+    let keys = tx
+        .view(Bucket::Key.name().as_bytes())?
+        .ok_or(bbolt::Error::BucketNotFound)?;
+    Ok(match keys.cursor().last()? {
+        Some((key, _)) => Revision::parse(key)?.0.main,
+        None => 0,
+    })
 }
 
 /// Buffered puts and deletes for one transaction.

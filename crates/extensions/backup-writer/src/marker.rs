@@ -66,6 +66,7 @@ impl Backups {
             marker: Some(marker),
             former_members: shared.former_members.clone(),
             unsaved_since: shared.age.unsaved(now).map(time),
+            url: Some(shared.status.url.clone()),
         };
         let is_current = |written| is_close(written, &content, tolerance);
         let is_written = shared.written.as_ref().is_some_and(is_current);

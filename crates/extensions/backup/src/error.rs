@@ -65,11 +65,6 @@ impl Error {
         }
     }
 
-    /// Returns whether this error means that the reader lacks a private key.
-    pub fn is_missing_key(&self) -> bool {
-        matches!(self, Self::NeedsIdentity | Self::WrongIdentity(_))
-    }
-
     /// Returns the name of the object, if this error means that it is missing or corrupt.
     pub fn damaged_object(&self) -> Option<&str> {
         match self {

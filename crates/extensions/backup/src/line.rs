@@ -12,7 +12,7 @@ const MAX_ENDS: usize = 8;
 pub enum Target {
     /// Everything in the backup.
     Latest,
-    /// The moment at which this revision was created.
+    /// The last moment at which this revision was current.
     Revision(i64),
     /// This time.
     Time(Time),
@@ -183,9 +183,9 @@ impl Line {
         let last = self.0.len().checked_sub(1);
         let plan = match target {
             Target::Latest => last.and_then(|at| self.plan_end(at)),
-            Target::Revision(revision) => (0..self.0.len()).find_map(|at| {
+            Target::Revision(revision) => (0..self.0.len()).rev().find_map(|at| {
                 let end = self.name(at).revision;
-                let is_inside = at > 0 && self.name(at - 1).revision < revision && revision <= end;
+                let is_inside = at > 0 && (self.name(at - 1).revision..end).contains(&revision);
                 let inside = is_inside.then(|| self.plan_inside(at, target)).flatten();
                 inside.or_else(|| (revision == end).then(|| self.plan_end(at)).flatten())
             }),

@@ -1,4 +1,4 @@
-//! Forcing a new cluster, for `--force-new-cluster` and `etcdutl recover`: turns the committed state
+//! Forcing a new cluster, for `--force-new-cluster`: turns the committed state
 //! of one member into a single-member cluster.
 
 use api::raftpb::{Entry, EntryType};

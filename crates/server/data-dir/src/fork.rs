@@ -25,6 +25,10 @@ pub struct Fork {
     pub removed: Vec<u64>,
     /// Their peer URLs.
     pub peer_urls: Vec<String>,
+    /// The first index and the term of the last runs of kept entries with one term, oldest first. The
+    /// last run ends at `index`. The terms of earlier entries are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub terms: Vec<(u64, u64)>,
 }
 
 impl Fork {
@@ -36,6 +40,7 @@ impl Fork {
             by: members.local_id(),
             removed: others().map(|it| it.id).collect(),
             peer_urls: others().flat_map(|it| it.peer_urls.clone()).collect(),
+            terms: Vec::new(),
         }
     }
 

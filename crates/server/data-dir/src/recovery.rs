@@ -4,6 +4,8 @@
 //! [`best_method`] reads no file. `etcdutl recover` executes its result, and the model check calls
 //! it. The caller must have checked that all copies come from one log.
 
+use backend::Position;
+
 use crate::Vote;
 
 /// What is left in the directory of a stopped member.
@@ -21,6 +23,8 @@ pub struct Remnant {
     pub committed_term: u64,
     /// The index of the last entry in the database, or 0 if that is missing or unreadable.
     pub applied: u64,
+    /// The term of that entry, or 0 if the database does not record it.
+    pub applied_term: u64,
     /// The voters after the committed entries, if the files show them.
     pub voters: Vec<u64>,
     /// The learners at the same point.
@@ -29,7 +33,7 @@ pub struct Remnant {
     pub pending_voters: Option<Vec<u64>>,
     /// The vote in the [plan](crate::plan) of a start, or `None` if the member does not run.
     pub vote: Option<Vote>,
-    /// Whether the member can force a new cluster. Without a database, that needs a complete WAL.
+    /// Whether the WAL can be replayed on the database. Without a database, that needs a complete WAL.
     pub can_force: bool,
     /// Whether the member has found its own data to be corrupt.
     pub is_suspect: bool,
@@ -47,53 +51,66 @@ impl Remnant {
 pub enum Method {
     /// The [`startable`] members can elect a leader, and only have to be started.
     Restart,
-    /// This directory becomes a single-member cluster, with its database and its committed entries.
+    /// The database of this directory, with all entries of its WAL, committed or not.
     Force(usize),
-    /// The database of this directory is restored without its WAL.
+    /// The database of this directory, whose WAL is missing or unusable.
     Database(usize),
-    /// The backup is restored.
+    /// The backup.
     Backup,
 }
 
 impl Method {
-    /// Returns the index of the last entry that the method keeps. `backup` is the last in the backup.
-    pub fn kept(self, remnants: &[Remnant], backup: Option<u64>) -> u64 {
+    /// Returns the last entry that the method keeps. `backup` is the last in the backup.
+    pub fn kept(self, remnants: &[Remnant], backup: Option<Position>) -> Position {
+        let end_of_log = |it: &Remnant| Position {
+            index: it.last,
+            term: it.last_term,
+        };
         let kept = match self {
-            Self::Restart => leader(remnants).map(|it| it.last),
-            Self::Force(at) => remnants.get(at).map(|it| it.committed),
-            Self::Database(at) => remnants.get(at).map(|it| it.applied),
+            Self::Restart => leader(remnants).map(end_of_log),
+            Self::Force(at) => remnants.get(at).map(end_of_log),
+            Self::Database(at) => remnants.get(at).map(|it| Position {
+                index: it.applied,
+                term: it.applied_term,
+            }),
             Self::Backup => backup,
         };
         kept.unwrap_or_default()
     }
 }
 
-/// Returns the method that keeps the most entries, or `None` if no copy is usable. `backup` is the
-/// index of the last entry in the backup, if there is one.
-pub fn best_method(remnants: &[Remnant], backup: Option<u64>) -> Option<Method> {
+/// Returns the method that keeps every write that may have been acknowledged, as far as a copy has
+/// it, or `None` if no copy is usable. `backup` is the last entry in the backup, if there is one.
+pub fn best_method(remnants: &[Remnant], backup: Option<Position>) -> Option<Method> {
     let kept = |method: Method| method.kept(remnants, backup);
     let usable = remnants.iter().enumerate().filter(|(_, it)| it.is_usable());
-    // Forcing wins a tie, because it needs no revision bump, and a complete log is preferred for it.
-    // So is a voter, because the voters could elect a leader beside a forced learner.
-    let ranked = usable.rev().map(|(at, it)| {
+    // A complete log wins a tie. So does a voter, because the voters could elect a leader beside a
+    // recovered learner.
+    let sources = usable.rev().map(|(at, it)| {
         if it.can_force {
             let is_complete = it.vote == Some(Vote::Allowed);
-            (
-                Method::Force(at),
-                Some((is_complete, it.voters.contains(&it.member_id))),
-            )
+            let is_voter = it.voters.contains(&it.member_id);
+            (Method::Force(at), Some((is_complete, is_voter)))
         } else {
             (Method::Database(at), None)
         }
     });
-    let ranked = ranked.chain(backup.map(|_| (Method::Backup, None)));
-    let best = ranked.max_by_key(|(method, tie_break)| (kept(*method), *tie_break));
-    let best = best.map(|(method, _)| method);
-    // A quorum has every committed entry, unless its directories are old copies.
+    let sources = sources.chain(backup.map(|_| (Method::Backup, None)));
+    let committed = sources.clone().map(|(method, _)| match method {
+        Method::Force(at) => remnants[at].committed,
+        other => kept(other).index,
+    });
+    let committed = committed.max().unwrap_or(0);
+    // Raft's order of logs. Old databases record no term, so the committed entries come first.
+    let best = sources.max_by_key(|(method, tie_break)| {
+        let Position { index, term } = kept(*method);
+        (index >= committed, term, index, *tie_break)
+    });
+    // A quorum has every acknowledged entry, unless its directories are old copies.
     let is_safe = best.is_none() || !has_outdated_quorum(remnants);
     match leader(remnants) {
-        Some(leader) if is_safe && leader.last >= best.map_or(0, kept) => Some(Method::Restart),
-        _ => best,
+        Some(leader) if is_safe && leader.last >= committed => Some(Method::Restart),
+        _ => best.map(|(method, _)| method),
     }
 }
 
@@ -194,11 +211,32 @@ mod tests {
         }
     }
 
+    #[allow(clippy::unnecessary_wraps)] // It is the argument of `best_method`.
+    fn backup(index: u64, term: u64) -> Option<Position> {
+        Some(Position { index, term })
+    }
+
+    #[test]
+    fn the_log_that_raft_would_elect_is_kept_to_its_end() {
+        let copy = |id, last_term, last| Remnant {
+            last,
+            last_term,
+            voters: (1..=7).collect(),
+            ..voter(id, 10 - id)
+        };
+        let copies = [copy(1, 2, 30), copy(2, 3, 14), copy(3, 3, 15)];
+        assert_eq!(best_method(&copies, None), Some(Method::Force(2)));
+        assert_eq!(Method::Force(2).kept(&copies, None).index, 15);
+        assert_eq!(best_method(&copies, backup(15, 3)), Some(Method::Force(2)));
+        assert_eq!(best_method(&copies, backup(16, 3)), Some(Method::Backup));
+        assert_eq!(best_method(&copies, backup(12, 4)), Some(Method::Backup));
+    }
+
     #[test]
     fn a_quorum_restarts_unless_another_copy_has_more() {
         let quorum = [voter(1, 10), voter(2, 12)];
-        assert_eq!(best_method(&quorum, Some(12)), Some(Method::Restart));
-        assert_eq!(best_method(&quorum, Some(13)), Some(Method::Backup));
+        assert_eq!(best_method(&quorum, backup(12, 0)), Some(Method::Restart));
+        assert_eq!(best_method(&quorum, backup(13, 0)), Some(Method::Backup));
         let removed = Remnant {
             vote: None,
             ..voter(3, 13)
@@ -211,7 +249,7 @@ mod tests {
     fn two_copies_of_one_member_are_no_quorum() {
         let copies = [voter(1, 10), voter(1, 12)];
         assert_eq!(startable(&copies), [1]);
-        assert_eq!(best_method(&copies, Some(12)), Some(Method::Force(1)));
+        assert_eq!(best_method(&copies, backup(12, 0)), Some(Method::Force(1)));
     }
 
     #[test]
@@ -291,7 +329,7 @@ mod tests {
             ..voter(1, 10)
         }];
         assert_eq!(best_method(&suspect, None), None);
-        assert_eq!(best_method(&suspect, Some(5)), Some(Method::Backup));
+        assert_eq!(best_method(&suspect, backup(5, 0)), Some(Method::Backup));
     }
 
     #[test]

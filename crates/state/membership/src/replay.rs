@@ -160,7 +160,7 @@ impl MemberLog {
     }
 
     /// Iterates over the members that entries up to `end` propose to add.
-    pub(crate) fn additions(&self, end: u64) -> impl Iterator<Item = &Member> {
+    pub fn additions(&self, end: u64) -> impl Iterator<Item = &Member> {
         self.changes(0..=end).filter_map(|change| match change {
             Change::Add { member, .. } => Some(member),
             _ => None,

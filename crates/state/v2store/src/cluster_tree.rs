@@ -206,7 +206,11 @@ impl Cluster {
     /// Serializes the document for a new `.snap` file: only the cluster metadata, in the form that
     /// 3.5 and 3.6 load.
     pub fn to_document(&self) -> Vec<u8> {
-        let mut store = Store::new();
+        self.to_document_with(Store::new())
+    }
+
+    /// Like [`Cluster::to_document`], but with the keys and users of `store`.
+    pub fn to_document_with(&self, mut store: Store) -> Vec<u8> {
         store.replace_members(&self.members);
         for id in &self.removed {
             store.save(

@@ -13,4 +13,5 @@ mod failover;
 mod guard_rails;
 mod kubeadm;
 mod objects;
+mod recovery;
 mod split;

@@ -5,7 +5,7 @@ mod diff;
 mod history;
 mod list;
 mod prune;
-mod restore;
+pub(super) mod restore;
 mod verify;
 
 use std::io::Write as _;

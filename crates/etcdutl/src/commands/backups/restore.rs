@@ -13,12 +13,13 @@ use serde_json::json;
 use super::super::interruptible;
 use super::super::restore::{self as snapshot, BUMP, DATA_DIR, DATA_DIR_FLAGS, MARK_COMPACTED};
 use super::{HISTORY, first_source, is_json, parse_time, print_json};
-use crate::backups::{Backups, Bump, Outcome, format_error};
+use crate::Bump;
+use crate::backups::{Backups, Outcome, format_error};
 
 const TO_REVISION: Flag<i64> = Flag::int(
     "to-revision",
     0,
-    "Restore the moment at which this revision was created, without later changes of users and roles",
+    "Restore the last moment at which this revision was current",
 );
 const TO_TIME: Flag<String> = Flag::text(
     "to-time",
@@ -51,7 +52,7 @@ pub(super) fn command() -> Command {
     .long(
         "Restores any moment of a continuous backup, by default the latest. --output writes a snapshot file. --data-dir \
          writes a data directory, with the flags of 'snapshot restore'; unless --bump-revision is given, its revision is \
-         bumped past any that clients may have seen, and marked as compacted.",
+         bumped past any that clients may have seen, and marked as compacted. The term is derived from that revision.",
     )
     .examples(EXAMPLES);
     snapshot::add_flags(command)
@@ -170,6 +171,15 @@ fn same_moment(call: &Invocation, outcome: &Outcome) -> String {
     )
 }
 
+/// Returns the heading and the text of a report's line about a `bump` to `revision`.
+pub(in crate::commands) fn revision_fact(bump: u64, revision: i64) -> (&'static str, String) {
+    let text = match bump {
+        0 => "not bumped, so it may go back; restart the clients that watch or cache keys".into(),
+        _ => format!("bumped to {revision} and marked as compacted"),
+    };
+    ("Revision", text)
+}
+
 struct Report {
     outcome: Outcome,
     path: String,
@@ -249,21 +259,7 @@ impl Report {
             lines.push(("Note", advice));
             return lines;
         }
-        if *bump > 0 {
-            lines.push((
-                "Revision",
-                format!(
-                    "bumped to {} and marked as compacted",
-                    self.final_revision()
-                ),
-            ));
-        }
-        let risk = match bump {
-            0 => "the revision may go back",
-            _ => "a repeated restore needs a larger bump than this one",
-        };
-        let advice = format!("restart those that watch or cache keys; {risk}");
-        lines.push(("Clients", advice));
+        lines.push(revision_fact(*bump, self.final_revision()));
         if self.has_peers {
             lines.push((
                 "Note",

@@ -18,7 +18,7 @@ pub struct Moment {
     pub revision: i64,
     /// Its time. With `may_lack_until`, that is earlier than the requested time.
     pub time: Time,
-    /// Whether its revision may have been created long before `time`.
+    /// Whether the next revision may have been created long before `time`.
     pub is_time_upper_bound: bool,
     /// For a moment that was selected by time: the later revisions up to this one were noted late,
     /// and so may have been created before the requested time.
@@ -81,7 +81,7 @@ impl Moment {
         match self.until {
             Target::Latest => true,
             _ if stamp.revision != self.revision => is_before,
-            Target::Revision(_) => stamp.with_revision,
+            Target::Revision(_) => true,
             Target::Time(time) => stamp.with_revision || stamp.time <= time,
         }
     }
@@ -102,7 +102,10 @@ impl Reader {
             .map_or(0, |last| last.dating().undated_until);
         let (revision, time) = match (&manifests[..], plan.until) {
             ([.., last], Target::Latest) => (last.end.revision, last.time),
-            ([.., last], Target::Revision(revision)) => (revision, self.time_of(last, revision)?),
+            ([.., last], Target::Revision(revision)) => {
+                let replaced = self.time_of(last, revision + 1)?;
+                (revision, replaced.sub_micros(1))
+            }
             ([.., previous, last], Target::Time(time)) => match self.revision_at(last, time)? {
                 Some(revision) if revision < undated_until => {
                     (revision, self.time_of(last, revision)?)
@@ -134,7 +137,7 @@ impl Reader {
             clock_error,
             is_after_end: plan.is_after_end,
             is_time_upper_bound: plan.until == Target::Revision(revision)
-                && revision <= undated_until,
+                && revision < undated_until,
             may_lack_until: (is_by_time && revision < undated_until).then_some(undated_until),
             is_approximate: manifests
                 .last()
@@ -144,20 +147,6 @@ impl Reader {
             revision,
             time,
         })
-    }
-
-    /// Decrypts one piece for each set of public keys that `moment` depends on.
-    pub fn try_identities(&self, moment: &Moment) -> Result<(), Error> {
-        for manifests in moment
-            .manifests
-            .chunk_by(|a, b| a.recipients == b.recipients)
-        {
-            let encrypted = manifests.iter().filter(|manifest| manifest.encrypted);
-            if let Some(piece) = encrypted.flat_map(PieceRef::of).next() {
-                self.load(piece)?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns the clock of the first readable manifest in `ends`.

@@ -65,6 +65,9 @@ pub struct MarkerContent {
     /// The time from which the age counts while no backup is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsaved_since: Option<Time>,
+    /// The member's `--backup-url`, for a recovery. Releases up to 0.1.2 do not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
 }
 
 /// What a member stores about its history.

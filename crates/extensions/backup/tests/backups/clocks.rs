@@ -40,7 +40,7 @@ fn revisions_that_were_applied_in_a_catch_up_have_no_exact_times() {
             (known.revision, known.may_lack_until, known.time),
             (4, None, back)
         );
-        let bounds = [4, 5].map(|revision| moment(Target::Revision(revision)).is_time_upper_bound);
+        let bounds = [3, 4].map(|revision| moment(Target::Revision(revision)).is_time_upper_bound);
         assert_eq!(bounds, [true, false]);
         let mut bounds = Vec::new();
         let mut note = |event: Event| {

@@ -91,7 +91,7 @@ fn a_fork_stops_both_writers_and_is_never_restored_by_a_guess() {
         error.contains("different changes after revision 2"),
         "{error}"
     );
-    assert_eq!(&b.restore(Target::Revision(2)).unwrap().1, b.first_at(2));
+    assert_eq!(&b.restore(Target::Revision(2)).unwrap().1, b.last_at(2));
 }
 
 #[test]

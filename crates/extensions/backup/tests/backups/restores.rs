@@ -43,7 +43,7 @@ fn every_revision_and_every_time_is_restored_byte_for_byte() {
             let (moment, content) = rig.restore(Target::Revision(revision)).unwrap();
             assert_eq!(
                 &content,
-                rig.first_at(revision),
+                rig.last_at(revision),
                 "seed {seed}, revision {revision}"
             );
             assert!(!moment.is_approximate);
@@ -100,7 +100,7 @@ fn after_a_crash_keys_are_exact_and_no_key_lacks_its_lease() {
         for bucket in [Bucket::Key, Bucket::Lease] {
             assert_eq!(
                 keys_of(&content, bucket),
-                keys_of(rig.first_at(revision), bucket),
+                keys_of(rig.last_at(revision), bucket),
                 "{revision}"
             );
         }
@@ -248,7 +248,7 @@ fn the_sample_of_format_1_is_restored() {
     for revision in 2..=6 {
         let (_, content) =
             restore(&reader, &history, Target::Revision(revision), Leases::Keep).unwrap();
-        assert_eq!(&content, rig.first_at(revision));
+        assert_eq!(&content, rig.last_at(revision));
     }
     assert_eq!(
         &restore(&reader, &history, Target::Latest, Leases::Keep)

@@ -328,12 +328,12 @@ impl Rig {
         }
     }
 
-    /// Returns the content right after the entry that created `revision`.
-    pub fn first_at(&self, revision: i64) -> &Content {
+    /// Returns the content at the last moment at which `revision` was current.
+    pub fn last_at(&self, revision: i64) -> &Content {
         &self
             .moments
             .iter()
-            .find(|(at, ..)| *at == revision)
+            .rfind(|(at, ..)| *at == revision)
             .unwrap()
             .2
     }

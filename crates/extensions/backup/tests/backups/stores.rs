@@ -55,7 +55,7 @@ fn a_power_failure_at_any_point_keeps_what_was_saved() {
         let (moment, content) = restore(&reader, &history, Target::Latest, Leases::Keep).unwrap();
         let (_, promised) = saved.iter().rfind(|(ops, _)| *ops <= point).unwrap();
         assert!(moment.revision >= *promised, "{point}");
-        assert_eq!(&content, rig.first_at(moment.revision));
+        assert_eq!(&content, rig.last_at(moment.revision));
     }
 }
 

@@ -111,8 +111,14 @@ impl<'f> Replacement<'f> {
         };
         clear(fs, &root)?;
         let is_spread = !old.attached_dirs().is_empty() || old.linked_db().is_some();
-        // An undo needs the journal too: the old database is not correct with the new WAL.
-        if kept == Kept::Undone || (is_spread && kept != Kept::OldLog) {
+        let needs_journal = match kept {
+            // An undo or a recovery must never leave the database of one log beside another log.
+            Kept::Undone => true,
+            Kept::BeforeRecovery => is_spread || old.has_separate_wal(),
+            Kept::V2 => is_spread,
+            Kept::OldLog => false,
+        };
+        if needs_journal {
             replacement.staged = volumes::staged(old);
             replacement.spread = Some(old.clone());
             return volumes::stage(fs, old).map(|()| replacement);

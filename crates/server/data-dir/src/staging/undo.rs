@@ -106,7 +106,10 @@ impl Undo {
         if had_log && !live.has_log(fs) {
             return refuse("the member's current WAL was not found; is it elsewhere (--wal-dir)?");
         }
-        if had_log && !kept.has_log(fs) {
+        // A recovery links to the kept WAL directory, which is empty if the WAL was lost.
+        let is_linked = resolve(&kept.member.join("wal")) == resolve(&kept.wal);
+        let may_be_lost = is_linked && Kept::BeforeRecovery.names(&live.member, &kept.member);
+        if had_log && !may_be_lost && !kept.has_log(fs) {
             return refuse("the kept WAL was not found");
         }
         if resolve(&kept.wal) == resolve(&live.wal) {

@@ -12,6 +12,7 @@ mod prediction;
 mod prune;
 mod recover;
 mod recover_forks;
+mod recover_result;
 mod recover_steps;
 mod secrets;
 mod stores;

@@ -40,18 +40,34 @@ fn a_restore_names_the_later_changes_that_have_no_revision() {
     run(&["user add root:secret", "user add leaver:old", "put k v"]);
     assert_eq!(left_out(&by_revision), json!([]));
 
-    run(&["user delete leaver", "lease grant 600", "auth enable"]);
+    run(&["user add early:new", "user delete early", "role add app"]);
+    assert_eq!(left_out(&by_revision), json!([]));
+
+    run(&["put k mistake", "user delete leaver", "auth enable"]);
     let expected = [
         "the later 'auth enable', so the restored cluster has authentication disabled",
         r#"the later deletion of user "leaver""#,
         r#"the later change of user "root""#,
         r#"the later addition of role "root""#,
-        "later grants and revocations of leases without keys: 1",
     ];
     assert_eq!(left_out(&by_revision), json!(expected));
     let printed = backup.run("restore", &by_revision).ok();
     assert_eq!(printed.matches("\nLeft out ").count(), expected.len());
     assert_eq!(left_out(&["--output=test.db"]), json!([]));
+
+    // The `auth enable` has preceded the next mistake.
+    run(&["--user=root:secret del k"]);
+    let flags = ["--to-revision=3", "--output=test.db"];
+    assert_eq!(left_out(&flags), json!([]));
+    let restored = backup.serve(&flags[..1], &own::etcdutl(), &own::etcd());
+    assert!(
+        ctl(&restored)
+            .run(["get", "k"])
+            .err()
+            .contains("user name is empty")
+    );
+    let read = ctl(&restored).ok(&["--user=root:secret", "get", "k"]);
+    assert_eq!(read, "k\nmistake\n");
 }
 
 #[test]

@@ -61,8 +61,6 @@ fn replace_dir(from: &Path, to: &Path) {
 fn reset(server: &mut Server, damage: Option<Damage>) {
     server.kill();
     replace_dir(&server.home().join("new"), server.data_dir());
-    // An earlier case may have kept a copy.
-    let _ = fs::remove_dir_all(server.data_dir().with_extension("before-recovery"));
     let member = server.data_dir().join("member");
     let old = server.home().join("old/member");
     let log = member.join("wal");
@@ -208,22 +206,20 @@ fn prepare_files(plan: &Value) {
     }
 }
 
-/// Recovers on the directory that `plan` has chosen, with the flag or with `--apply`.
-fn recover_alone(servers: &mut [Server], plan: &Value, prefers_flag: bool) {
+/// Recovers on the directory that `plan` has chosen, with the printed command or with `--apply`.
+fn recover_alone(servers: &mut [Server], plan: &Value, prefers_printed: bool) {
     let is_home = |server: &Server| server.data_dir().to_str() == plan["data_dir"].as_str();
     let home = servers.iter().position(is_home).unwrap();
-    if prefers_flag && plan["method"] == "force-new-cluster" {
+    if prefers_printed && plan["method"] == "force-new-cluster" {
         prepare_files(plan);
-        servers[home].add_arg("--force-new-cluster");
     } else {
         recover(servers, &["--apply", &format!("--name=m{}", home + 1)]);
     }
     servers[home].respawn();
-    servers[home].remove_arg("--force-new-cluster");
     assert_recovered(&servers[home..=home], plan);
 }
 
-fn check_case(servers: &mut [Server], damages: &[Option<Damage>], prefers_flag: bool) {
+fn check_case(servers: &mut [Server], damages: &[Option<Damage>], prefers_printed: bool) {
     let reset_all = |servers: &mut [Server]| {
         for (server, damage) in servers.iter_mut().zip(damages) {
             reset(server, *damage);
@@ -250,7 +246,7 @@ fn check_case(servers: &mut [Server], damages: &[Option<Damage>], prefers_flag: 
     }
     if !plan.is_null() {
         reset_all(servers);
-        recover_alone(servers, &plan, prefers_flag);
+        recover_alone(servers, &plan, prefers_printed);
     }
 }
 

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use testkit::{Cluster, Server, Version, files, interop, need, own, wait};
 
+use super::recover_steps::operator_shell;
 use super::{Backup, IDENTITY, back_up, ctl, ruin, shell, value};
 
 fn recover(backup: &Backup, servers: &[&Server], flags: &[&str]) -> Value {
@@ -14,15 +15,6 @@ fn recover(backup: &Backup, servers: &[&Server], flags: &[&str]) -> Value {
         .etcdutl()
         .ok(&[&["recover", "-w", "json"], &dirs[..], flags].concat());
     serde_json::from_str(&output).unwrap()
-}
-
-/// Runs the commands of the step of `plan` that keeps the old data.
-fn keep_data(backup: &Backup, plan: &Value, server: &Server) {
-    let mut script = format!("cd '{}'", backup.path("").display());
-    for command in plan["steps"][1]["commands"].as_array().unwrap() {
-        script.extend(["\n", command.as_str().unwrap()]);
-    }
-    shell(&script, server);
 }
 
 /// Puts a key through a member that may just have lost its leader.
@@ -69,7 +61,9 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
         recover(&backup, &[old, new], &with_backup)["method"],
         "restart"
     );
-    assert_eq!(recover(&backup, &[old], &[])["method"], "force-new-cluster");
+    let without = recover(&backup, &[old], &["--backup=none"]);
+    assert_eq!(without["method"], "force-new-cluster");
+    assert_eq!(recover(&backup, &[old], &[])["method"], "restore-backup");
     assert_eq!(
         recover(&backup, &[old], &with_backup)["method"],
         "restore-backup"
@@ -84,10 +78,6 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
         [&plan["method"], &plan["data_dir"]],
         ["force-new-cluster", new.data_dir().to_str().unwrap()]
     );
-
-    keep_data(&backup, &plan, new);
-    let copy = format!("{}.before-recovery/member/wal", new.data_dir().display());
-    assert!(std::path::Path::new(&copy).is_dir());
 
     let check = |server: &mut Server, flags: &[&str], binary| {
         let applied = recover(&backup, &[server], &[flags, &["--apply"]].concat());
@@ -106,20 +96,22 @@ fn finds_the_copy_that_holds_the_most_and_makes_it_a_cluster() {
     };
     files::copy_dir(new.data_dir(), &backup.path("copy"));
     check(old, &with_backup, own::etcd());
-    check(new, &[], etcd);
+    check(new, &with_backup, etcd);
     // Without its WAL, only the database is left.
     std::fs::remove_dir_all(backup.path("copy/member/wal")).unwrap();
-    let advice = backup.etcdutl().ok(&["recover", "copy"]);
+    let advice = backup.etcdutl().ok(&["recover", "copy", "--backup=none"]);
     assert!(
         advice.contains("--name NAME") && !advice.contains("member add"),
         "{advice}"
     );
     assert_eq!(advice.matches("pass --wal-dir").count(), 2, "{advice}");
-    let unknown = backup.etcdutl().run(["recover", "copy", "--apply"]);
+    let unknown = backup
+        .etcdutl()
+        .run(["recover", "copy", "--apply", "--backup=none"]);
     assert!(unknown.err().contains("pass --name"), "{}", unknown.err());
     let advice = backup
         .etcdutl()
-        .ok(&["recover", "copy", "--apply", "--name=m2"]);
+        .ok(&["recover", "copy", "--apply", "--name=m2", "--backup=none"]);
     assert!(
         advice.contains("the database in copy holds the most"),
         "{advice}"
@@ -165,7 +157,7 @@ fn copies_from_before_and_after_a_restore_are_not_compared() {
         .unwrap();
     restored.stop();
     let fails = |part: &str| {
-        for others in [&[old][..], &["--backup", &backup.url]] {
+        for others in [&[old, "--backup=none"][..], &["--backup", &backup.url]] {
             let output = backup.etcdutl().run([&["recover", "new"], others].concat());
             assert!(
                 output.code != 0 && output.err().contains(part),
@@ -217,7 +209,7 @@ fn the_printed_commands_keep_the_data_of_a_linked_directory_under_an_unused_name
     put(&server, "unsaved");
     server.kill();
     std::os::unix::fs::symlink(server.data_dir(), backup.path("link")).unwrap();
-    std::fs::create_dir(backup.path("link.before-recovery")).unwrap();
+    std::fs::create_dir(backup.path("link/member.before-recovery")).unwrap();
     ruin(&backup.path("link"));
     let flags = [
         "recover",
@@ -231,8 +223,9 @@ fn the_printed_commands_keep_the_data_of_a_linked_directory_under_an_unused_name
     let plan: Value = serde_json::from_str(&backup.etcdutl().ok(&flags)).unwrap();
     assert_eq!(plan["method"], "restore-backup");
     assert_ne!(plan["discarded_entries"], 0, "the WAL has the unsaved put");
-    keep_data(&backup, &plan, &server);
-    let kept = std::fs::read(backup.path("link.before-recovery.2/member/snap/db"));
+    let apply = plan["steps"][1]["commands"][0].as_str().unwrap();
+    operator_shell(&backup).ok(&["-c", apply]);
+    let kept = std::fs::read(backup.path("link/member.before-recovery.2/snap/db"));
     assert_eq!(kept.unwrap(), b"garbage");
     server.restart().unwrap();
     assert_eq!(value(&server, "k"), "saved");

@@ -124,12 +124,9 @@ fn the_logged_command_recovers_members_that_wait_after_a_fork() {
     let sides = ["recover", text(forced.data_dir()), text(third.data_dir())];
     assert!(scratch.etcdutl().run(sides).err().contains("have diverged"));
 
-    // The printed start is the member's usual one with the flag.
     let mut report = run(&scratch, command, "");
-    let start = split_at_start(&mut report)[0]["commands"].to_string();
-    assert!(start.contains(" --force-new-cluster"), "{start}");
+    split_at_start(&mut report);
     follow(&scratch, &report);
-    second.add_arg("--force-new-cluster");
     second.respawn();
     assert_eq!(eventually(second, &["get", "k"]), "k\nnewer\n");
     second.kill();
@@ -174,10 +171,7 @@ fn the_printed_commands_bring_back_data_that_was_set_aside() {
         assert_eq!(report["method"], "force-new-cluster");
         assert_eq!(report["data_dir"], "data");
         assert!(report["lost"].to_string().contains("only data/member has"));
-        let kept = report["kept"]
-            .as_str()
-            .unwrap_or("data.before-recovery/member");
-        let kept = scratch.path(kept).join("snap/db");
+        let kept = scratch.path("data/member.before-recovery/snap/db");
         let _started = assert_brings_back(&scratch, report, &cluster.servers[1]);
         assert!(fs::read(kept).unwrap() == database);
     }

@@ -73,7 +73,7 @@ pub(super) fn eventually(server: &Server, args: &[&str]) -> String {
     wait::until(wait::TIMEOUT, run).unwrap().out()
 }
 
-/// Starts members that advertise their real ports and write to `url`, and puts a key.
+/// Starts members that advertise their real ports and write to `url`, if any, and puts a key.
 fn cluster(members: usize, url: &str) -> Cluster {
     let flags = [
         &format!("--backup-url={url}"),
@@ -106,7 +106,7 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
     let plan = plan(&backup, &[text(cluster.servers[0].data_dir())]);
     assert_eq!(plan["method"], "force-new-cluster");
     let steps = plan["steps"].to_string();
-    assert!(steps.contains("Restart all clients") && steps.contains("revision may go back"));
+    assert!(steps.contains(" --apply") && !steps.contains("--force-new-cluster"));
     assert_eq!(steps.matches("--data-dir /").count(), 3, "{steps}");
     let _started = follow_with(&backup, &plan, ("ETCDCTL_USER", "admin:other"));
     for server in &cluster.servers {
@@ -119,7 +119,7 @@ fn a_survivor_grows_back_to_three_members_with_the_exported_user() {
 #[test]
 fn a_member_that_fails_to_start_does_not_cost_the_quorum_again() {
     let backup = Backup::directory();
-    let mut cluster = cluster(2, &backup.url);
+    let mut cluster = cluster(2, "");
     cluster.servers[0].stop();
     cluster.servers[1].kill();
     let survivor = &mut cluster.servers[0];
@@ -141,7 +141,7 @@ fn a_member_that_fails_to_start_does_not_cost_the_quorum_again() {
 #[test]
 fn the_commands_of_a_restart_create_no_cluster_on_a_missing_directory() {
     let backup = Backup::directory();
-    let mut cluster = cluster(1, &backup.url);
+    let mut cluster = cluster(1, "");
     cluster.servers[0].stop();
     let dir = cluster.servers[0].data_dir();
     let plan = plan(&backup, &[text(dir)]);
@@ -156,7 +156,7 @@ fn the_commands_of_a_restart_create_no_cluster_on_a_missing_directory() {
 fn a_bind_mount_counts_as_a_mount_point() {
     testkit::need!(testkit::root::require());
     let backup = Backup::directory();
-    let mut cluster = cluster(2, &backup.url);
+    let mut cluster = cluster(2, "");
     cluster.servers.iter_mut().for_each(Server::kill);
     let sh = operator_shell(&backup);
     if sh.run(["-c", "unshare --mount true"]).code != 0 {
@@ -179,16 +179,16 @@ fn the_last_step_points_the_services_at_the_new_directories() {
     let backup = Backup::directory();
     back_up(&backup.member().start().unwrap(), &[]);
     let recover = ["recover", "--backup", &backup.url];
-    for (flags, can_apply) in [(&[][..], true), (&["new", "--wal-dir=wal"], false)] {
+    for flags in [&[][..], &["new", "--wal-dir=wal"]] {
         let advice = backup.etcdutl().ok(&[&recover[..], flags].concat());
         let last = advice.lines().last().unwrap();
         assert!(last.contains("each member's service"), "{advice}");
-        assert_eq!(advice.contains("--apply"), can_apply, "{advice}");
+        assert!(advice.contains("--apply prepares"), "{advice}");
     }
 }
 
 #[test]
-fn a_survivor_that_has_spent_the_forcing_flag_can_force_again() {
+fn a_survivor_that_has_spent_the_forcing_flag_can_be_recovered() {
     let backup = Backup::directory();
     let mut cluster = Cluster::start(
         &vec![own::etcd(); 2],
@@ -200,11 +200,11 @@ fn a_survivor_that_has_spent_the_forcing_flag_can_force_again() {
     let survivor = &mut cluster.servers[0];
     let mut plan = plan(&backup, &[text(survivor.data_dir())]);
     assert!(plan["steps"].to_string().contains("join by themselves"));
-    // The start needs the member's usual flags, which already include the printed one.
+    // The start needs the member's usual flags.
     let steps = plan["steps"].as_array_mut().unwrap();
     let start = steps
         .iter()
-        .position(|step| step["commands"].to_string().contains("--force-new-cluster"));
+        .position(|step| step["commands"].to_string().contains("\"etcd "));
     steps.truncate(start.unwrap());
     follow(&backup, &plan);
     survivor.respawn();
@@ -270,7 +270,7 @@ fn backups_inside_the_data_directory_are_found_after_it_is_moved_aside() {
         let url = format!("file://{}", dir.join(inside).display());
         let _started = follow(&backup, &plan(&backup, &[text(dir), "--backup", &url]));
         assert_eq!(eventually(server, &["get", "k"]), "k\nv\n");
-        assert!(dir.join("server.crt").exists() && !dir.join("recovering").exists());
+        assert!(dir.join("server.crt").exists());
         assert_eq!(dir.join(inside).exists(), inside == "backups");
     }
 }
@@ -278,7 +278,7 @@ fn backups_inside_the_data_directory_are_found_after_it_is_moved_aside() {
 #[test]
 fn a_database_without_its_wal_is_restored_in_place() {
     let backup = Backup::directory();
-    let mut cluster = cluster(1, &backup.url);
+    let mut cluster = cluster(1, "");
     let server = &mut cluster.servers[0];
     server.stop();
     std::fs::remove_dir_all(server.data_dir().join("member/wal")).unwrap();
@@ -291,7 +291,7 @@ fn a_database_without_its_wal_is_restored_in_place() {
 #[test]
 fn a_complete_wal_without_its_database_becomes_a_cluster() {
     let backup = Backup::directory();
-    let mut cluster = cluster(1, &backup.url);
+    let mut cluster = cluster(1, "");
     let server = &mut cluster.servers[0];
     // A voter that never starts costs the quorum.
     let add = ["member", "add", "lost", "--peer-urls=http://127.0.0.1:1"];
@@ -307,7 +307,7 @@ fn a_complete_wal_without_its_database_becomes_a_cluster() {
 #[test]
 fn a_complete_wal_replaces_a_corrupt_database() {
     let backup = Backup::directory();
-    let mut cluster = cluster(1, &backup.url);
+    let mut cluster = cluster(1, "");
     let server = &mut cluster.servers[0];
     server.stop();
     for (dir, flag) in [("printed", "--apply=false"), ("applied", "--apply")] {
@@ -355,9 +355,7 @@ fn linked_directories_and_databases_stay_on_their_volumes() {
         for link in links {
             assert_eq!(dir.join(link).read_link().unwrap(), volume(link));
         }
-        let kept = plan["kept"]
-            .as_str()
-            .unwrap_or("data.before-recovery/member");
+        let kept = "data/member.before-recovery";
         assert_eq!(
             std::fs::read(scratch.path(kept).join("snap/db")).unwrap(),
             b"garbage"
@@ -378,7 +376,8 @@ fn a_cluster_without_learners_gets_its_members_back_as_voters() {
     cluster.servers[1].kill();
     let steps = plan(&backup, &["--backup", &backup.url])["steps"].to_string();
     assert!(steps.contains("as a voter") && !steps.contains("--learner"));
-    let plan = plan(&backup, &[text(cluster.servers[0].data_dir())]);
+    let dir = text(cluster.servers[0].data_dir());
+    let plan = plan(&backup, &[dir, "--backup", &backup.url]);
     let _started = follow_with(&backup, &plan, ("ETCD_ACT_AS_RELEASE", "3.3"));
     assert_eq!(eventually(&cluster.servers[1], &["get", "k"]), "k\nv\n");
 }
@@ -389,7 +388,7 @@ fn root_creates_the_new_directories_for_the_user_of_the_service() {
         return testkit::skip::report(&testkit::Skip::new("needs root"));
     }
     let backup = Backup::directory();
-    let mut cluster = cluster(2, &backup.url);
+    let mut cluster = cluster(2, "");
     cluster.servers[0].stop();
     cluster.servers[1].kill();
     files::copy_dir(cluster.servers[0].data_dir(), &backup.path("lib/m1"));
@@ -451,7 +450,7 @@ fn backups_that_were_not_compared_or_listed_count_as_lost() {
     server.stop();
     let dir = text(server.data_dir());
     let lost = |args: &[&str]| plan(&backup, args)["lost"].to_string();
-    assert!(lost(&[dir]).contains("were not compared (pass --backup)"));
+    assert!(lost(&[dir, "--backup=none"]).contains("were not compared (pass --backup)"));
 
     let history = history.as_str().unwrap();
     let chosen = [dir, "--backup", &backup.url, "--history", history];
@@ -506,7 +505,7 @@ async fn emitted_puts_keep_a_negative_lease() {
 }
 
 #[test]
-fn the_examples_of_the_help_work_and_tell_clients_to_restart() {
+fn the_examples_of_the_help_work() {
     let backup = Backup::directory();
     // A member takes a plain path too.
     let store = backup.path("backups");
@@ -526,12 +525,9 @@ fn the_examples_of_the_help_work_and_tell_clients_to_restart() {
         outputs.collect::<Vec<_>>()
     };
     let restored = run_examples(&["backup", "restore"]);
-    let advice = "restart those that watch or cache keys; a repeated restore needs a larger bump";
+    let advice = "and marked as compacted";
     assert!(restored[1].contains(advice), "{restored:?}");
     assert_eq!(run_examples(&["recover"]).len(), 2);
     let older = backup.json("prune", &["--older-than=7d", "--dry-run"]);
     assert_eq!(older["histories"][0]["action"], "keep");
-
-    let steps = plan(&backup, &["--backup", &backup.url])["steps"].to_string();
-    assert!(steps.contains("Restart all clients") && steps.contains("larger --bump-revision"));
 }

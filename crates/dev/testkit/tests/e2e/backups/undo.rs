@@ -5,6 +5,8 @@ use testkit::files;
 use super::recover_steps::{eventually, operator_shell, plan};
 use super::{Backup, back_up};
 
+const NONE: &str = "--backup=none";
+
 /// Leaves a member without a quorum in `data`, whose WAL is a link to `volume`.
 fn survivor() -> Backup {
     let backup = Backup::directory();
@@ -70,14 +72,14 @@ fn a_missing_volume_keeps_its_link_and_a_lost_wal_can_be_undone() {
     let backup = survivor();
     sh(&backup, "mv volume away");
     assert!(sh(&backup, "etcdutl recover data").contains("mount its volume"));
-    let refused = backup.etcdutl().run(["recover", "data", "--apply"]);
+    let refused = backup.etcdutl().run(["recover", "data", "--apply", NONE]);
     assert!(refused.code != 0 && refused.err().contains("mount its volume"));
     sh(
         &backup,
         "rm data/member/wal && cp data/member/snap/db old.db",
     );
     let peer = "--initial-advertise-peer-urls=http://127.0.0.1:1";
-    let applied = plan(&backup, &["data", "--apply", "--name=new", peer]);
+    let applied = plan(&backup, &["data", "--apply", NONE, "--name=new", peer]);
     sh(&backup, applied["undo"].as_str().unwrap());
     assert_eq!(
         sh(
@@ -93,7 +95,7 @@ fn an_undo_spares_a_running_member_another_directory_and_a_returned_volume() {
     let backup = survivor();
     sh(&backup, "rm data/member/wal");
     let peer = "--initial-advertise-peer-urls=http://127.0.0.1:1";
-    plan(&backup, &["data", "--apply", "--name=new", peer]);
+    plan(&backup, &["data", "--apply", NONE, "--name=new", peer]);
     let refusal = |dir: &str| {
         let kept = format!("{dir}/member.before-recovery");
         let output = backup.etcdutl().run(["recover", "--undo", &kept]);

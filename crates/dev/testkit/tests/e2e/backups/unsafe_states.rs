@@ -215,7 +215,7 @@ fn a_recovered_or_restored_member_remembers_the_encryption_and_the_volume() {
     }
     std::fs::remove_dir_all(backup.path("database/member/wal")).unwrap();
     for name in ["forced", "database"] {
-        let args = ["recover", name, "--apply", "--name=m1"];
+        let args = ["recover", name, "--apply", "--name=m1", "--backup=none"];
         backup.etcdutl().ok(&args);
     }
 

@@ -178,6 +178,35 @@ fn the_procedure_moves_patroni_from_v2_to_stele() {
     assert_eq!(site.write(), started);
 }
 
+#[test]
+#[ignore = "takes minutes and installs packages: just clients"]
+fn patroni_keeps_running_through_a_recovery() {
+    let mut site = need!(Site::new(Version::V37, &[]));
+    for host in site.hosts.all() {
+        let replace = "systemctl stop etcd && cp stele/etcd usr/bin/etcd && systemctl start etcd";
+        site.hosts.ok(host, replace);
+    }
+    site.start_node(1, "etcd3:");
+    let started = site.write();
+    let edit = |lag| format!("{PATRONICTL} edit-config --force -s maximum_lag_on_failover={lag}");
+    let shown = format!("curl -s 127.0.0.1:{}/config", site.rest_port.number());
+
+    // Patroni sees revisions and a term that the survivor lacks.
+    site.hosts.ok(1, "systemctl stop etcd");
+    site.hosts.ok(2, "systemctl restart etcd");
+    site.hosts.eventually(1, &edit(11111), "");
+    site.hosts.eventually(1, &shown, "11111");
+    for host in [2, 3] {
+        site.hosts.ok(host, "systemctl stop etcd");
+    }
+    let recover = "stele/etcdutl recover data --apply && systemctl start etcd";
+    site.hosts.ok(1, recover);
+    site.hosts.eventually(1, &edit(22222), "");
+    site.hosts.eventually(1, &shown, "22222");
+    site.wait_for_renewals();
+    assert_eq!(site.write(), started);
+}
+
 fn survives_the_replacement(version: Version, has_auth: bool) {
     let mut site = need!(Site::new(version, &[]));
     let mut store = "etcd3:".to_owned();
