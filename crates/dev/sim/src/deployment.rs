@@ -257,11 +257,9 @@ impl World {
             .iter()
             .filter(|id| !deployment.removed.contains(id));
         configurations.push(remaining.copied().collect());
-        // One of two voters recovers under its old ID, as long as the membership does not change.
-        let is_pair = self.hosts.len() == 2 && deployment.initial_voters.len() == 2;
         configurations.iter().all(|voters| {
             let count = voters.iter().filter(|id| kept.contains(id)).count();
-            count > voters.len() / 2 || is_pair && count == 1
+            count > voters.len() / 2
         })
     }
 

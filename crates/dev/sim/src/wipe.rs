@@ -8,7 +8,8 @@ impl World {
     /// Kills a member and empties its directory, if the cluster can be expected to survive that.
     /// Unless `changes` is 0, the next start loses power after that many mutating disk calls.
     pub fn wipe(&mut self, member: usize, changes: u64) {
-        if !self.may_wipe(member) {
+        // One of two voters is no quorum, and a wiped member does not vote.
+        if self.initial_members < 3 || !self.may_wipe(member) {
             return;
         }
         self.terminate(member);

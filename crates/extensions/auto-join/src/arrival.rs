@@ -4,6 +4,8 @@ use bootstrap::{Boot, Grounds, Placement, StartError};
 use data_dir::{Fork, JoinRecord, JoinStage};
 use membership::Member;
 
+use crate::removals::Removals;
+
 /// The result of [`crate::arrive`].
 pub struct Arrival {
     /// The inputs with which the plan has decided that the member runs.
@@ -28,6 +30,7 @@ pub(crate) enum Origin {
 pub struct Started {
     pub(crate) record: JoinRecord,
     pub(crate) forks: Vec<Fork>,
+    pub(crate) removals: Removals,
     pub(crate) origin: Origin,
 }
 
@@ -74,6 +77,7 @@ impl Arrival {
         Ok(Started {
             record,
             forks: state.forks,
+            removals: Removals::new(boot, state.removals),
             origin,
         })
     }

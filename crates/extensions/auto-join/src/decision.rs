@@ -270,38 +270,24 @@ impl Round<'_> {
             return Some(Step::Start(Placement::Initial(view.initial.clone())));
         }
         let view = self.newest(|view| view.members.iter().any(is_own))?;
-        Some(Step::Start(self.place_in(view, id, false, None)))
+        Some(Step::Start(self.place_in(view, id, false)))
     }
 
-    /// Returns the place under an ID that the member has not chosen: one that an operator has added,
-    /// or its old one as one of two voters, which the other voter cannot remove alone.
+    /// Returns the place under an ID that an operator has added for this member.
+    ///
+    /// A member never takes its old ID, not even as one of two voters, which the other cannot remove.
+    /// Its volume may only have failed to mount, and would then return as an old copy that can vote.
     fn inherited_place(&self) -> Option<Placement> {
-        let own = self.own();
         let view = self.newest(|view| !view.members.is_empty())?;
         let mut members = view.members.iter();
-        let record = members.find(|member| shares_url(member, &own.peer_urls))?;
-        if record.name.is_empty() && !self.is_used(record.id) {
-            // A voter that does not respond may know better.
-            let mut others = view
-                .members
-                .iter()
-                .filter(|it| !it.is_learner && it.id != record.id);
-            let is_new = others.all(|other| self.views().any(|(_, it)| it.id == other.id));
-            return Some(self.place_in(view, record.id, !is_new, None));
+        let record = members.find(|member| shares_url(member, &self.own().peer_urls))?;
+        if !record.name.is_empty() || self.is_used(record.id) {
+            return None;
         }
-        let voters = |view: &View| -> BTreeSet<u64> {
-            let voters = view.members.iter().filter(|member| !member.is_learner);
-            voters.map(|member| member.id).collect()
-        };
-        let is_other_voter = |other: &View| {
-            let both = BTreeSet::from([other.id, record.id]);
-            both.len() == 2 && voters(other) == both && voters(view) == both
-        };
-        let other = self
-            .newest(is_other_voter)
-            .filter(|_| record.name == own.name)?;
-        let is_removed = self.views().any(|(_, it)| it.removed.contains(&record.id));
-        (!is_removed).then(|| self.place_in(view, record.id, true, Some(other.id)))
+        // A voter that does not respond may know better.
+        let mut others = (view.members.iter()).filter(|it| !it.is_learner && it.id != record.id);
+        let is_new = others.all(|other| self.views().any(|(_, it)| it.id == other.id));
+        Some(self.place_in(view, record.id, !is_new))
     }
 
     /// Returns the most recent of the views that satisfy `is_wanted`.
@@ -313,13 +299,7 @@ impl Round<'_> {
     }
 
     /// Returns the place of member `id` in a view. Bootstrap finds the own member by its name.
-    fn place_in(
-        &self,
-        view: &View,
-        id: u64,
-        may_have_run: bool,
-        other_voter: Option<u64>,
-    ) -> Placement {
+    fn place_in(&self, view: &View, id: u64, may_have_run: bool) -> Placement {
         let name = &self.own().name;
         let mut members = view.members.clone();
         for member in &mut members {
@@ -333,7 +313,6 @@ impl Round<'_> {
             cluster_id: view.cluster_id,
             members,
             may_have_run,
-            other_voter,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use data_dir::peer::{Status, View};
-use data_dir::{Fork, JoinRecord};
+use data_dir::{Fork, JoinRecord, Removal};
 use http::StatusCode;
 use member::extension::{Condition, Extension, MemberView, Peers, Reconfigure};
 use peer_transport::BoxFuture;
@@ -14,6 +14,7 @@ use crate::arrival::{Origin, Started};
 use crate::credentials::Credentials;
 use crate::gather::gather;
 use crate::protocol::{JOIN_ROUTE, JoinRequest, STATUS_ROUTE, encode, rejection};
+use crate::removals::Removals;
 use crate::role::Role;
 
 /// Number of failed requests for promotion per warning.
@@ -25,6 +26,7 @@ const CHECKS_PER_ATTEMPT: u32 = 20;
 pub struct AutoJoin {
     record: JoinRecord,
     forks: Vec<Fork>,
+    removals: Removals,
     origin: Origin,
     admission: Admission,
 }
@@ -48,6 +50,7 @@ impl AutoJoin {
         Self {
             record: started.record,
             forks: started.forks,
+            removals: started.removals,
             origin: started.origin,
             admission,
         }
@@ -87,6 +90,7 @@ impl AutoJoin {
             removed: membership.removed().collect(),
             initial: self.record.initial.clone(),
             forks: forks.cloned().collect(),
+            removals: self.removals.list(),
             lacks_flag: false,
         }
     }
@@ -178,6 +182,12 @@ impl Extension for AutoJoin {
                     .await;
             }
         })
+    }
+
+    fn member_removed(&self, id: u64) {
+        let view = &self.admission.view;
+        let remaining = view.membership().members().map(|it| it.id).collect();
+        self.removals.record(Removal { id, remaining });
     }
 
     fn routes(&self) -> &'static [Route] {

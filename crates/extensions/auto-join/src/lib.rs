@@ -21,6 +21,7 @@ mod model;
 mod objection;
 mod placing;
 mod protocol;
+mod removals;
 mod role;
 mod startup;
 mod wait_log;

@@ -64,7 +64,7 @@ impl WaitLog {
 /// Logs that a removed member does not join again.
 pub fn log_idle() {
     tracing::warn!(
-        hint = "stop it to keep it out of the cluster; its next start sets any data aside and joins as a new member, unless it has writes that a forced cluster lacks",
+        hint = "stop it to keep it out of the cluster; its next start sets any data aside and joins as a new member, once a peer has proved that the cluster has its writes",
         "this member was removed from its cluster, and stays idle"
     );
 }

@@ -135,8 +135,6 @@ pub struct Start {
     /// The log may have lost entries that this member acknowledged. The member does not vote or campaign until
     /// [`crate::Node::resume_voting`]; `conf_index` must be the index of its database.
     pub incomplete_log: bool,
-    /// With an incomplete log: the other voter, if the peers have just listed exactly two.
-    pub other_voter: Option<u64>,
     /// The member may be rolled back to an old copy of its files, or of its whole machine. A leader
     /// that counts on entries which it lacks then starts the recovery of an incomplete log.
     pub may_be_old_copy: bool,

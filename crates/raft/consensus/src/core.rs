@@ -246,7 +246,7 @@ impl Core {
             responses: Responses::default(),
             catch_up: start
                 .incomplete_log
-                .then(|| CatchUp::new(start.conf_index, start.other_voter, config.seed)),
+                .then(|| CatchUp::new(start.conf_index, None, config.seed)),
             may_be_old_copy: start.may_be_old_copy,
             forced_out: start.forced_out,
             acknowledged_term: if start.incomplete_log {

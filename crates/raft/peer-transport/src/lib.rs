@@ -47,6 +47,7 @@ mod snapshot;
 mod streams;
 mod transport;
 mod url;
+mod vetting;
 mod writer;
 
 /// Send queues, channel selection and peer activity. These use neither connections nor a clock, so
@@ -71,3 +72,4 @@ pub use sink::{BoxError, NoObserver, Observer, Sink, SnapshotFile};
 pub use snapshot::SnapshotToSend;
 pub use transport::Transport;
 pub use url::{PeerAddress, PeerUrl};
+pub use vetting::Opinion;

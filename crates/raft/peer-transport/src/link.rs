@@ -11,6 +11,7 @@ use crate::picker::Picker;
 use crate::pipeline;
 use crate::posts::{Posted, Posts};
 use crate::shared::{TransportContext, type_name};
+use crate::vetting::LastVerdict;
 
 /// The send state for another member, including its `POST` pipeline. A cluster member also has
 /// streams (see [`crate::peer::Peer`]); a destination with only a link is a *remote*.
@@ -23,6 +24,7 @@ pub(crate) struct Link {
     pub stop: CancellationToken,
     /// Messages queued for the pipeline.
     pub posts: Posts,
+    pub last_verdict: LastVerdict,
 }
 
 impl Link {
@@ -34,6 +36,7 @@ impl Link {
             shared: Arc::clone(shared),
             stop: shared.stop.child_token(),
             posts: Posts::new(shared.config.pipeline_queue, shared.config.pipeline_workers),
+            last_verdict: LastVerdict::default(),
         })
     }
 

@@ -15,6 +15,7 @@ use crate::codec::{CodecError, Frame, StreamDecoder};
 use crate::kind::StreamKind;
 use crate::peer::Peer;
 use crate::shared::{Rejected, kind_name};
+use crate::vetting::{self, Admission};
 use crate::{PeerUrl, headers, pipeline};
 
 /// Maximum size of an error response's body.
@@ -201,6 +202,7 @@ async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
     );
     let end = read_frames(peer, kind, body).await;
     link.activity.stream_closed();
+    vetting::stream_closed(link);
     let error = match &end {
         StreamEnd::Eof => "EOF".to_owned(),
         StreamEnd::Broken(error) => error.clone(),
@@ -221,6 +223,7 @@ async fn read(peer: &Peer, kind: StreamKind, body: Incoming) {
 async fn read_frames(peer: &Peer, kind: StreamKind, mut body: Incoming) -> StreamEnd {
     let config = &peer.link.shared.config;
     let mut decoder = StreamDecoder::new(kind, peer.link.id, config.id);
+    let mut is_trusted = Box::pin(vetting::stream_opened(&peer.link)).await;
     loop {
         let data = match body.frame().await {
             None if decoder.is_between_frames() => return StreamEnd::Eof,
@@ -229,7 +232,11 @@ async fn read_frames(peer: &Peer, kind: StreamKind, mut body: Incoming) -> Strea
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
         decoder.push(&data);
-        let end = deliver_frames(peer, &mut decoder);
+        let end = if is_trusted {
+            deliver_frames(peer, &mut decoder)
+        } else {
+            Box::pin(vet_frames(peer, &mut decoder, &mut is_trusted)).await
+        };
         peer.link.shared.flush();
         if let Err(error) = end {
             return StreamEnd::Codec(error);
@@ -243,6 +250,27 @@ fn deliver_frames(peer: &Peer, decoder: &mut StreamDecoder) -> Result<(), CodecE
         deliver_frame(peer, frame);
     }
     Ok(())
+}
+
+/// Delivers the complete frames that pass the vetting, which may make the stream trusted.
+async fn vet_frames(
+    peer: &Peer,
+    decoder: &mut StreamDecoder,
+    is_trusted: &mut bool,
+) -> Result<(), CodecError> {
+    while !*is_trusted && let Some(frame) = decoder.decode()? {
+        let admission = match frame.message.as_ref().map(|it| it.r#type) {
+            Some(kind) => vetting::admit(&peer.link, kind).await,
+            None => Admission::Passed,
+        };
+        *is_trusted = admission == Admission::Trusted;
+        if admission != Admission::Rejected {
+            deliver_frame(peer, frame);
+            // The next message may have to wait for a request.
+            peer.link.shared.flush();
+        }
+    }
+    deliver_frames(peer, decoder)
 }
 
 /// Delivers one frame to the sink.

@@ -6,19 +6,23 @@ use api::raftpb::{Message, MessageType};
 use consensus::StepError;
 use go_compat::Hex;
 use http::HeaderMap;
+use membership::Member;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::HttpPool;
+use crate::vetting::Vetting;
 use crate::{BoxError, Config, Observer, Sink, SnapshotFile, headers};
 
-/// Why an incoming message was rejected. The messages are etcd's.
+/// Why an incoming message was rejected. The first two messages are etcd's.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Rejected {
     #[error("cannot process message from removed member")]
     RemovedSender,
     #[error("cannot process message to mismatch member")]
     NotForUs,
+    #[error("cannot process message from a cluster that has never seen this member run")]
+    ForeignSender,
     #[error(transparent)]
     Raft(#[from] StepError),
 }
@@ -31,6 +35,7 @@ pub(crate) struct TransportContext {
     pub observer: Arc<dyn Observer>,
     pub runtime: Handle,
     pub stop: CancellationToken,
+    pub vetting: Vetting,
     sink: OnceLock<Arc<dyn Sink>>,
 }
 
@@ -48,6 +53,7 @@ impl TransportContext {
             observer,
             runtime,
             stop: CancellationToken::new(),
+            vetting: Vetting::default(),
             sink: OnceLock::new(),
         }
     }
@@ -79,6 +85,12 @@ impl TransportContext {
 
     pub fn is_removed(&self, id: u64) -> bool {
         self.sink.get().is_some_and(|sink| sink.is_removed(id))
+    }
+
+    /// See [`Sink::voters_once_published`].
+    pub fn voters_once_published(&self) -> Vec<Member> {
+        let sink = self.sink.get();
+        sink.map_or_else(Vec::new, |sink| sink.voters_once_published())
     }
 
     /// Reports that, according to a peer, this member was removed.

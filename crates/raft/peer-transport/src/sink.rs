@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::raftpb::Message;
 use consensus::StepError;
+use membership::Member;
 
 /// Receives input from peers. Called on the transport's and the peer listener's threads, so methods
 /// must not block unless documented otherwise.
@@ -24,6 +25,11 @@ pub trait Sink: Send + Sync + 'static {
     fn report_snapshot(&self, id: u64, ok: bool);
     /// Returns whether `id` belongs to a removed member.
     fn is_removed(&self, id: u64) -> bool;
+    /// Returns the voters, if this member has applied its own publication. The transport then rejects
+    /// the leader of a cluster that has never seen the member run. An empty list turns that off.
+    fn voters_once_published(&self) -> Vec<Member> {
+        Vec::new()
+    }
     /// Opens the file for the leader's database at snapshot index `index`. May block.
     fn receive_snapshot(&self, index: u64) -> Result<Box<dyn SnapshotFile>, BoxError>;
     /// Reports that, according to a peer, this member was removed from the cluster and must stop.

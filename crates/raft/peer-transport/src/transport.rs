@@ -16,8 +16,9 @@ use crate::link::Link;
 use crate::peer::Peer;
 use crate::runtime::PeerRuntime;
 use crate::server::{Listener, ListenerHandle, PeerServer};
-use crate::shared::{TransportContext, type_name};
+use crate::shared::{Rejected, TransportContext, type_name};
 use crate::snapshot::{self, SnapshotToSend};
+use crate::vetting::{self, Admission};
 use crate::{Config, Observer, PeerApi, Sink, outbox};
 
 /// Maximum number of remotes. Legitimate ones are as few as the members, but any sender can claim
@@ -93,6 +94,17 @@ impl PeerRegistry {
         let known = self.read();
         let peer = known.peers.get(&id).map(|peer| &peer.link);
         peer.or_else(|| known.remotes.get(&id)).cloned()
+    }
+
+    /// Vets a message of this `kind` that member `from` has sent in a request of its own.
+    pub async fn vet(&self, from: u64, kind: i32) -> Result<(), Rejected> {
+        let Some(link) = self.link(from) else {
+            return Ok(());
+        };
+        match Box::pin(vetting::admit(&link, kind)).await {
+            Admission::Rejected => Err(Rejected::ForeignSender),
+            Admission::Trusted | Admission::Passed => Ok(()),
+        }
     }
 
     fn send(&self, message: Message) {

@@ -102,8 +102,6 @@ pub enum Placement {
         members: Vec<membership::Member>,
         /// Whether a member may have run under its ID, on a volume that is lost.
         may_have_run: bool,
-        /// The other voter, if there are two.
-        other_voter: Option<u64>,
     },
 }
 

@@ -33,7 +33,7 @@ pub fn refused(dirs: &DataDir, refusal: &Refusal, cause: Option<&wal::Error>) ->
         Refusal::Forked { fork, last_write } => (
             "this member has writes that the forced cluster lacks, and waits for the operator",
             format!(
-                "a new cluster was forced after entry {fork}, but {root} has committed entry {last_write}; nothing was changed"
+                "a new cluster was forced after entry {fork}, and lacks entry {last_write} of {root}; nothing was changed"
             ),
         ),
     };

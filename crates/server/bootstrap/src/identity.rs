@@ -25,14 +25,13 @@ impl Files<'_> {
     /// member receives them from the leader.
     pub fn create_wal(&self, place: Placement, database: Database) -> Result<Boot, StartError> {
         let is_initial = matches!(place, Placement::Initial(_));
-        let (cluster_id, members, has_run, other_voter) = match place {
-            Placement::Initial(members) => (cluster_id(&members), members, false, None),
+        let (cluster_id, members, has_run) = match place {
+            Placement::Initial(members) => (cluster_id(&members), members, false),
             Placement::Existing {
                 cluster_id,
                 members,
                 may_have_run,
-                other_voter,
-            } => (cluster_id, members, may_have_run, other_voter),
+            } => (cluster_id, members, may_have_run),
         };
         // The marker of a gap precedes the WAL, which makes the next start an ordinary restart.
         let run = self.plan(LogSurvey::New { has_run })?;
@@ -58,7 +57,6 @@ impl Files<'_> {
             "starting local member"
         );
         boot.peers = members;
-        boot.start.other_voter = other_voter.filter(|_| has_run);
         self.settle_vote(boot, run)
     }
 

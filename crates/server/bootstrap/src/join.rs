@@ -12,8 +12,7 @@ use peer_transport::{PeerClient, PeerRuntime};
 use resolve::same_urls;
 
 use super::checks::{database_without_log, failed};
-use super::wiped::{self, MemberList};
-use super::{Bootstrap, DataDir, Placement};
+use super::{Bootstrap, DataDir, Placement, wiped};
 use crate::StartError;
 
 /// Per-member timeout for probes, which is short because most members may not be up yet.
@@ -134,7 +133,6 @@ impl Bootstrap<'_> {
         Ok(Placement::Existing {
             cluster_id: cluster.id,
             may_have_run: wiped::has_run(own.id, &lists),
-            other_voter: wiped::other_voter(own.id, &lists),
             members,
         })
     }
@@ -180,18 +178,18 @@ impl Bootstrap<'_> {
         cluster_id: u64,
         members: &[Member],
         first_list: Vec<Member>,
-    ) -> Result<Vec<MemberList>, StartError> {
+    ) -> Result<Vec<Vec<Member>>, StartError> {
         let own = self.own(members);
         self.query_peers(|client| async move {
             let peers: Vec<_> = members.iter().filter(|m| m.id != own.id).collect();
-            if let [only] = peers[..] {
-                return vec![(Some(only.id), first_list)];
+            let mut lists = vec![first_list];
+            if peers.len() == 1 {
+                return lists;
             }
-            let mut lists = vec![(None, first_list)];
             for peer in peers {
                 let response = client.get_members(&peer.peer_urls, PROBE_TIMEOUT, false);
                 let cluster = response.await.ok().filter(|it| it.id == cluster_id);
-                lists.extend(cluster.map(|cluster| (Some(peer.id), cluster.members)));
+                lists.extend(cluster.map(|cluster| cluster.members));
             }
             lists
         })

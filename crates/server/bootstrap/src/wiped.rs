@@ -6,22 +6,10 @@
 use go_compat::{Hex, shell_word};
 use membership::Member;
 
-/// The member list of a peer, with the peer's ID if it is known.
-pub(super) type MemberList = (Option<u64>, Vec<Member>);
-
-/// Returns whether any peer knows member `own` as started.
-pub(super) fn has_run(own: u64, lists: &[MemberList]) -> bool {
-    let mut listed = lists.iter().flat_map(|(_, members)| members);
+/// Returns whether any of the peers' member `lists` shows member `own` as started.
+pub(super) fn has_run(own: u64, lists: &[Vec<Member>]) -> bool {
+    let mut listed = lists.iter().flatten();
     listed.any(|m| m.id == own && !m.client_urls.is_empty())
-}
-
-/// Returns the peer that lists only itself and member `own` as voters, if there is one.
-pub(super) fn other_voter(own: u64, lists: &[MemberList]) -> Option<u64> {
-    lists.iter().find_map(|(peer, members)| {
-        let voters = members.iter().filter(|m| !m.is_learner);
-        let voters: Vec<u64> = voters.map(|m| m.id).collect();
-        peer.filter(|peer| voters == [own, *peer] || voters == [*peer, own])
-    })
 }
 
 /// Logs the commands that re-add the member that the flags describe, if `cluster` knows it as

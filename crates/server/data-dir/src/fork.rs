@@ -50,6 +50,13 @@ impl Fork {
         let last_forced = self.index.saturating_add(self.removed.len() as u64);
         applied <= last_forced || self.removed.iter().all(|id| members.is_removed(*id))
     }
+
+    /// Returns whether the fork has kept the entry with this `index` and `term`. Without a recorded
+    /// term, the kept entry was committed, so no other one at its index was ever acknowledged.
+    pub fn keeps(&self, index: u64, term: u64) -> bool {
+        let run = self.terms.iter().rfind(|(first, _)| *first <= index);
+        index <= self.index && run.is_none_or(|(_, kept)| *kept == term)
+    }
 }
 
 /// Returns the `forks` of a member after it has been forced with these `members` at entry `commit`.
@@ -67,7 +74,7 @@ impl DataDir {
     pub(crate) fn record_fork(&self, fs: &dyn Fs, members: &Membership, commit: u64) {
         let forks = forks_after_forcing(self.local_state(fs).forks, members, commit);
         if let Err(error) = self.write_forks(fs, &forks) {
-            tracing::warn!(%error, "failed to record the fork; removed members may set newer writes aside");
+            tracing::warn!(%error, "failed to record the fork; the removed members will wait for the operator");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use disk::Fs;
 
-use crate::{DataDir, Error, Fork, JoinRecord, JoinStage, Marker};
+use crate::{DataDir, Error, Fork, JoinRecord, JoinStage, Marker, Removal};
 
 /// Why a log may lack entries and votes that its member has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,6 +46,8 @@ pub struct LocalState {
     pub join: Option<JoinRecord>,
     /// The forks in the log, oldest first.
     pub forks: Vec<Fork>,
+    /// The removals by a quorum that the member has recorded, oldest first.
+    pub removals: Vec<Removal>,
 }
 
 impl LocalState {
@@ -87,6 +89,7 @@ impl DataDir {
         let markers = self.markers(fs).unwrap_or_default();
         let incomplete_log = self.read(fs, Marker::IncompleteLog);
         let forks = self.read_json(fs, Marker::Forks).ok().flatten();
+        let removals = self.read_json(fs, Marker::Removals).ok().flatten();
         LocalState {
             diverged: text(Marker::Diverged),
             quarantined: text(Marker::Quarantined),
@@ -98,6 +101,7 @@ impl DataDir {
             snapshot_ahead: index(Marker::SnapshotAhead),
             join: JoinRecord::read(fs, self).ok().flatten(),
             forks: forks.unwrap_or_default(),
+            removals: removals.unwrap_or_default(),
         }
     }
 

@@ -43,6 +43,8 @@ pub enum Marker {
     AutoJoin,
     /// The [forks](crate::Fork) in the log.
     Forks,
+    /// The [removals](crate::Removal) by a quorum that the member has applied.
+    Removals,
 }
 
 impl Marker {
@@ -63,6 +65,7 @@ impl Marker {
         (Self::BackupHistory, "backup-history"),
         (Self::AutoJoin, "auto-join"),
         (Self::Forks, "forks"),
+        (Self::Removals, "removals"),
     ];
 
     fn name(self) -> String {

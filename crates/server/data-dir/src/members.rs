@@ -104,20 +104,31 @@ impl DataDir {
         from: u64,
         wanted: impl Fn(&Entry) -> bool,
     ) -> (Vec<Entry>, u64) {
-        let mut entries = Vec::<Entry>::new();
+        self.map_log(fs, from, |entry| Some(entry).filter(&wanted))
+    }
+
+    /// Like [`DataDir::scan_log`], but returns what `keep` makes of each entry.
+    pub(crate) fn map_log<T>(
+        &self,
+        fs: &dyn Fs,
+        from: u64,
+        keep: impl Fn(Entry) -> Option<T>,
+    ) -> (Vec<T>, u64) {
+        let mut kept = Vec::<(u64, T)>::new();
         let mut commit = 0;
         let mut scan = Scan::from_index(fs, &self.wal, from).ok();
         while let Some(Ok(Some(record))) = scan.as_mut().map(Scan::next) {
             match record {
                 LogRecord::State(state) => commit = state.commit,
                 LogRecord::Entry(entry) => {
+                    let index = entry.index;
                     // An entry replaces those at and after its index.
-                    entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
-                    entries.extend(Some(entry).filter(&wanted));
+                    kept.truncate(kept.partition_point(|(earlier, _)| *earlier < index));
+                    kept.extend(keep(entry).map(|it| (index, it)));
                 }
                 _ => {}
             }
         }
-        (entries, commit)
+        (kept.into_iter().map(|(_, it)| it).collect(), commit)
     }
 }

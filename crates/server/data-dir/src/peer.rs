@@ -4,7 +4,7 @@
 use membership::Member;
 use serde::{Deserialize, Serialize};
 
-use crate::{Fork, member_list};
+use crate::{Fork, Removal, member_list};
 
 /// The state of a process with `--auto-join`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,6 +117,9 @@ pub struct View {
     /// The forks in its log. Earlier releases report none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forks: Vec<Fork>,
+    /// The removals by a quorum that it has recorded. Releases up to 0.1.2 report none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removals: Vec<Removal>,
     /// The view comes from `/members` of a peer without `--auto-join`.
     #[serde(skip)]
     pub lacks_flag: bool,

@@ -5,9 +5,10 @@
 //! it, and the model check calls it. It has two rules, and only the operator can overrule them:
 //!
 //! * A member never votes with a log that may lack acknowledged entries.
-//! * A member never sets data aside that its cluster may lack.
+//! * A member sets data aside only on proof that its cluster has it.
 
 mod forcing;
+mod proof;
 mod removal;
 
 use membership::{Member, Membership};

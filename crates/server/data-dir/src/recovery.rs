@@ -169,6 +169,8 @@ fn leader(remnants: &[Remnant]) -> Option<&Remnant> {
         .max_by_key(|it| (it.last, it.committed))?;
     // No member votes for a shorter log.
     let running = started.filter(|it| it.last <= leader.last);
+    // A member that has lost its volume votes for no one.
+    let running = running.filter(|it| it.applied > 0 || it.vote == Some(Vote::Allowed));
     let running = running.filter_map(|it| Some((it.member_id, it.vote?)));
     let running: Vec<_> = running.collect();
     let is_elected = can_elect(voters, leader.pending_voters.as_deref(), &running);

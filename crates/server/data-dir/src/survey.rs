@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{InternalRaftRequest, Metadata};
 use api::raftpb::{Entry, EntryType};
-use backend::SnapshotImage;
+use backend::{Position, SnapshotImage};
 use disk::Fs;
 use membership::{Membership, Settings, is_legacy_entry};
 use prost::Message as _;
@@ -34,8 +34,12 @@ pub struct Contents {
     pub members: Option<Membership>,
     /// The index of the last entry that is known to be committed.
     pub committed: u64,
-    /// The same, without the entries at the end that change no data.
+    /// The index of the last entry that changes data, committed or not. A member can crash before it
+    /// learns that a write was acknowledged.
     pub last_write: u64,
+    /// The term of that entry. If the WAL no longer has it, the term of the next one, which the same
+    /// leader has usually appended.
+    pub last_write_term: u64,
 }
 
 /// What a start has found out by opening the write-ahead log.
@@ -125,7 +129,7 @@ impl DataDir {
         let state = self.local_state(fs.as_ref());
         // An interrupted start may have left a database file that cannot even be opened.
         let is_unused = state.join.as_ref().is_some_and(JoinRecord::is_unused);
-        let has_entries = || self.read_database(fs, 0).is_none_or(|(at, _)| at > 0);
+        let has_entries = || self.read_database(fs, 0).is_none_or(|(at, _)| at.index > 0);
         Survey {
             ids: self.stored_ids(fs.as_ref()),
             is_empty: !self.has_log(fs.as_ref())
@@ -144,25 +148,43 @@ impl DataDir {
     /// Reads the database and the log of member `id`.
     pub fn read_contents(&self, fs: &Arc<dyn Fs>, id: u64) -> Contents {
         let (applied, members) = self.read_database(fs, id).unwrap_or_default();
-        let (entries, commit) = self.scan_log(fs.as_ref(), applied, |entry| {
-            changes_no_data(entry) || membership::is_read_at_startup(entry)
-        });
-        let committed = commit.max(applied);
-        let mut last_write = committed;
-        for entry in entries.iter().rev() {
-            if entry.index == last_write && changes_no_data(entry) {
-                last_write = last_write.saturating_sub(1);
-            }
-        }
+        let from = applied.index;
+        let (entries, commit) = self.scan_log(fs.as_ref(), from, membership::is_read_at_startup);
+        let last_write = self.last_write(fs.as_ref(), applied);
         Contents {
-            members: members.map(|it| members_after(&it, &entries, applied, u64::MAX)),
-            committed,
-            last_write,
+            members: members.map(|it| members_after(&it, &entries, from, u64::MAX)),
+            committed: commit.max(from),
+            last_write: last_write.index,
+            last_write_term: last_write.term,
         }
     }
 
-    /// Returns the consistent index of the database, and its membership as seen by member `id`.
-    fn read_database(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<(u64, Option<Membership>)> {
+    /// Finds [`Contents::last_write`] and its term, given the last entry that is `applied`.
+    fn last_write(&self, fs: &dyn Fs, applied: Position) -> Position {
+        let (outline, commit) = self.map_log(fs, applied.index, |entry| {
+            let Entry { index, term, .. } = entry;
+            Some((Position { index, term }, changes_no_data(&entry)))
+        });
+        let logged = outline.last().map_or(0, |(at, _)| at.index);
+        let mut last = Position {
+            index: logged.max(commit).max(applied.index),
+            term: applied.term,
+        };
+        for (at, is_dispensable) in outline.into_iter().rev() {
+            if at.index != last.index {
+                break;
+            }
+            last = at;
+            if !is_dispensable {
+                break;
+            }
+            last.index = at.index.saturating_sub(1);
+        }
+        last
+    }
+
+    /// Returns the last entry in the database, and its membership as seen by member `id`.
+    fn read_database(&self, fs: &Arc<dyn Fs>, id: u64) -> Option<(Position, Option<Membership>)> {
         let image = SnapshotImage::open(Arc::clone(fs), &self.db()).ok()?;
         let view = image.view().ok()?;
         let settings = Settings {
@@ -171,7 +193,7 @@ impl DataDir {
             max_learners: usize::MAX,
             server_version: api::RELEASE.parse().ok()?,
         };
-        let applied = view.position().map_or(0, |at| at.index);
+        let applied = view.position().unwrap_or_default();
         Some((applied, Membership::load(settings, &view).ok()))
     }
 }

@@ -151,7 +151,8 @@ impl<'a> Loaded<'a> {
         let receiver = SnapshotReceiver::new(&boot.fs, &boot.dirs, &boot.snapshotter);
         // Connect before any slow step, so that the leader's messages arrive as soon as Raft
         // starts.
-        let peer_sink = PeerSink::new(&state.membership, receiver, &env.events);
+        let report_only = settings.limits.report_only;
+        let peer_sink = PeerSink::new(&state.membership, receiver, report_only, &env.events);
         env.network
             .connect(Arc::clone(&peer_sink) as Arc<dyn peer_transport::Sink>);
         for member in &boot.peers {

@@ -42,6 +42,8 @@ pub(crate) struct PeerSink {
     node: OnceLock<consensus::Node>,
     membership: Arc<RwLock<Membership>>,
     receiver: SnapshotReceiver,
+    /// `--integrity-report-only`, with which the member follows any leader.
+    report_only: bool,
     to_main: Mutex<Sender<Event>>,
 }
 
@@ -49,12 +51,14 @@ impl PeerSink {
     pub fn new(
         membership: &Arc<RwLock<Membership>>,
         receiver: SnapshotReceiver,
+        report_only: bool,
         to_main: &Sender<Event>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: OnceLock::new(),
             membership: Arc::clone(membership),
             receiver,
+            report_only,
             to_main: Mutex::new(to_main.clone()),
         })
     }
@@ -102,6 +106,15 @@ impl peer_transport::Sink for PeerSink {
 
     fn is_removed(&self, id: u64) -> bool {
         self.membership.read().is_removed(id)
+    }
+
+    fn voters_once_published(&self) -> Vec<membership::Member> {
+        let membership = self.membership.read();
+        let own = membership.local();
+        if self.report_only || own.is_none_or(|it| it.client_urls.is_empty()) {
+            return Vec::new();
+        }
+        membership.voters().cloned().collect()
     }
 
     fn receive_snapshot(

@@ -347,19 +347,17 @@ fn trial(action: Action, seed: u64) -> Script {
             }
         }
         Action::TryStalledApply | Action::TryFullHistory => (0, seed % 3),
-        Action::TryWipe => {
-            if seed % 4 == 2 {
-                initial_members = 2;
-            }
-            (changes_before_power_failure(&mut rng) as u64, seed % 2)
-        }
-        Action::TryRejoin | Action::TryOldVolume => {
+        Action::TryWipe => (changes_before_power_failure(&mut rng) as u64, seed % 2),
+        Action::TryOldVolume => {
             if seed % 8 == 2 {
                 initial_members = 2;
             }
             (0, seed % 2)
         }
-        Action::TryForcing | Action::TryReturnedVolume | Action::TryHungRead => (0, seed % 2),
+        Action::TryRejoin
+        | Action::TryForcing
+        | Action::TryReturnedVolume
+        | Action::TryHungRead => (0, seed % 2),
         _ => (0, 0),
     };
     let step = Step {

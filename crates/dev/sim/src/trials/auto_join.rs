@@ -10,7 +10,7 @@ const MAX_REJOIN_TIME: u64 = 15 * ELECTION;
 const MAX_RECOVERY_TIME: u64 = 30 * ELECTION;
 
 impl World {
-    /// A wiped member is a voter again soon: under a new ID, unless there are only two voters.
+    /// A wiped member is a voter again soon, under a new ID.
     pub(super) fn try_rejoin(&mut self, roles: &Roles, wipes_leader: bool) -> Result<(), String> {
         let wiped = if wipes_leader {
             roles.leader
@@ -35,8 +35,8 @@ impl World {
         if !meter.drive_until(self, &load, MAX_REJOIN_TIME, votes) {
             return Err(format!("wiped member {wiped} is no voter yet"));
         }
-        if (self.hosts[wiped].id == old_id) != (roles.followers.len() == 1) {
-            return Err(format!("wiped member {wiped} has the wrong ID"));
+        if self.hosts[wiped].id == old_id {
+            return Err(format!("wiped member {wiped} has its old ID"));
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ impl World {
         Ok(())
     }
 
-    /// The member catches up under writes, also as one of two voters, and then votes again.
+    /// The member catches up under writes, and then votes again.
     pub(super) fn try_wipe(&mut self, roles: &Roles, changes: u64) -> Result<(), String> {
         let (needed, spare) = roles.split_quorum();
         let load = Load::light();

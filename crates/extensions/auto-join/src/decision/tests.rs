@@ -249,10 +249,7 @@ fn a_reserved_id_that_has_run_or_was_removed_is_not_used() {
     admitted.members[0] = record(1, 101);
     assert!(matches!(
         decide(None, admitted.clone()),
-        Step::Start(Placement::Existing {
-            other_voter: None,
-            ..
-        })
+        Step::Start(Placement::Existing { .. })
     ));
     let removed = View {
         removed: vec![101],
@@ -267,26 +264,14 @@ fn a_reserved_id_that_has_run_or_was_removed_is_not_used() {
 }
 
 #[test]
-fn one_of_two_voters_keeps_its_id_only_if_the_other_one_says_so() {
+fn one_of_two_voters_waits_instead_of_taking_its_old_id() {
     let mut pair = view(2);
     pair.members[2].is_learner = true;
-    assert!(matches!(
-        decide(pair.clone(), None),
-        Step::Start(Placement::Existing {
-            other_voter: Some(2),
-            ..
-        })
-    ));
-    waits(
-        decide(
-            None,
-            View {
-                id: 3,
-                ..pair.clone()
-            },
-        ),
-        "no leader",
-    );
+    let leaderless = View {
+        leader: 0,
+        ..pair.clone()
+    };
+    waits(decide(leaderless, None), "no leader");
     assert_eq!(
         decide(
             pair,

@@ -1,9 +1,9 @@
 //! What can happen next: the progress of members and clients, faults, and the operator's commands.
 
-use data_dir::{JoinStage, Vote};
+use data_dir::JoinStage;
 
-use super::start::{Operation, Start, forcing};
-use super::world::{Announced, Entry, Process, Roles, Volume, World};
+use super::start::{Operation, Start, forcing, forks_after};
+use super::world::{Announced, Entry, Process, Roles, Tail, Volume, World};
 use super::{Sabotage, recover};
 
 /// An action on the host with this number.
@@ -34,6 +34,8 @@ pub enum Fault {
     /// The process dies, after this many operations of its pending step.
     Crash(usize),
     Isolate,
+    /// The leader is isolated, and appends a write that it cannot commit.
+    IsolateWhileWriting,
     /// The volume is lost, or its mount fails. It may come back.
     LoseVolume,
     /// A copy of the volume is taken, which may come back.
@@ -43,6 +45,8 @@ pub enum Fault {
     ShortenLog,
     /// The operator restarts the member with `--force-new-cluster`.
     Force,
+    /// The operator forces the member with etcd, or on a full volume, so that no fork is recorded.
+    ForceWithoutRecord,
     /// The operator runs `etcdctl member remove`.
     Remove,
     /// The operator stops the members on this host's side of the partition, and runs
@@ -88,13 +92,21 @@ impl World {
         // A copy matters only if another fault can bring it back.
         let may_copy = has_data && self.faults_left > 1;
         let is_first_of_side = at == 0 || !self.reaches(0, at);
+        let needs_followers = self.is_leader(at) && Roles::after(self.log(at)).voters.len() > 1;
+        let is_member = |id| Roles::after(self.log(at)).has(id);
+        let can_force = host.volume.id.is_some_and(is_member) && !host.volume.ends_early;
         let possible = [
             (Fault::Isolate, self.isolated.is_none()),
+            (
+                Fault::IsolateWhileWriting,
+                self.isolated.is_none() && needs_followers,
+            ),
             (Fault::LoseVolume, host.volume != Volume::default()),
             (Fault::CopyVolume, may_copy),
             (Fault::RestoreOldVolume, host.old_volume.is_some()),
             (Fault::ShortenLog, !host.volume.log.is_empty()),
             (Fault::Force, has_data),
+            (Fault::ForceWithoutRecord, can_force),
             (Fault::Remove, self.remover(at).is_some()),
             (Fault::Recover, is_first_of_side),
         ];
@@ -120,7 +132,7 @@ impl World {
             Action::Progress(at, progress) => self.advance(at, progress, sabotage),
             Action::Fault(at, fault) => {
                 self.faults_left -= 1;
-                self.suffer(at, fault, sabotage);
+                self.suffer(at, fault);
             }
             Action::Write(at) => {
                 self.commit(at, Entry::Write(self.writes_left));
@@ -166,11 +178,7 @@ impl World {
                 .decide(announced, is_overdue);
             }
             (Progress::Execute, _) => self.execute_pending(at, usize::MAX),
-            (Progress::Elect, _) => {
-                let vote = Vote::Allowed;
-                let is_leader = true;
-                self.hosts[at].process = Process::Running { vote, is_leader };
-            }
+            (Progress::Elect, _) => self.elect(at),
             (Progress::Promote, _) => {
                 self.commit(self.leader_of(at).unwrap(), Entry::AddVoter(id.unwrap()));
             }
@@ -190,16 +198,23 @@ impl World {
         }
     }
 
-    fn suffer(&mut self, at: usize, fault: Fault, sabotage: Option<Sabotage>) {
+    fn suffer(&mut self, at: usize, fault: Fault) {
         let host = &mut self.hosts[at];
         match fault {
             Fault::Isolate => return self.isolated = Some(at),
-            Fault::CopyVolume => return host.old_volume = Some(host.volume.clone()),
+            Fault::IsolateWhileWriting => {
+                host.volume.tail = Tail::Attempt;
+                return self.isolated = Some(at);
+            }
+            Fault::CopyVolume => {
+                self.may_lack_writes = true;
+                return host.old_volume = Some(host.volume.clone());
+            }
             Fault::Remove => {
                 let removal = Entry::Remove(host.volume.id.unwrap());
                 return self.commit(self.remover(at).unwrap(), removal);
             }
-            Fault::Recover => return self.recover(at, sabotage),
+            Fault::Recover => return self.recover(at),
             Fault::Crash(count) => self.execute_pending(at, count),
             Fault::LoseVolume => host.old_volume = Some(std::mem::take(&mut host.volume)),
             Fault::RestoreOldVolume => {
@@ -210,6 +225,12 @@ impl World {
                     (host.volume.id).is_some_and(|id| !self.removed.contains(&id));
             }
             Fault::ShortenLog => host.volume.ends_early = true,
+            Fault::ForceWithoutRecord => {
+                self.is_excused = true;
+                for operation in forcing(host.volume.forks.clone()) {
+                    self.execute(at, &operation);
+                }
+            }
             Fault::Force => {
                 host.has_force_flag = true;
                 // A start without the flag has armed it again.
@@ -221,7 +242,7 @@ impl World {
         self.hosts[at].process = Process::Down;
     }
 
-    fn recover(&mut self, from: usize, sabotage: Option<Sabotage>) {
+    fn recover(&mut self, from: usize) {
         let side: Vec<_> = (0..self.hosts.len())
             .filter(|at| self.reaches(from, *at))
             .collect();
@@ -230,7 +251,12 @@ impl World {
         }
         if let Some(at) = recover::choose(self, &side) {
             self.is_excused |= self.is_forcing_dangerous(at, |it| !side.contains(&it));
-            for operation in forcing(&self.hosts[at].volume, sabotage) {
+            let volume = &mut self.hosts[at].volume;
+            volume.commit_tail();
+            let mut forks = forks_after(volume);
+            let terms = (1..).zip(volume.log.iter().map(|it| it.term()));
+            forks.last_mut().expect("a forcing adds a fork").terms = terms.collect();
+            for operation in forcing(forks) {
                 self.execute(at, &operation);
             }
         }

@@ -19,10 +19,11 @@ use primitives::Mutex;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use self::actions::{Action, Fault};
-use self::world::{Id, Process, Roles, Volume, World, host_of};
+use self::world::{Entry, Id, Process, Roles, Volume, World, host_of};
 
 const NO_VOTE_WITH_GAP: &str = "no member votes with a log that it knows to be incomplete";
-const NO_LAST_COPY_SET_ASIDE: &str = "no member sets aside the last copy of a write";
+const KEEPS_LAST_COPY: &str = "no member gives up the last copy of a write";
+const NO_WRITE_LOST: &str = "every leader has every write, unless a member was forced or copied";
 const ONE_CLUSTER: &str = "two clusters arise only if the operator ignores the manual";
 const RECOVERS: &str = "a quorum with complete logs serves again once the faults end";
 /// A state that every check must reach, or it says nothing about forks.
@@ -36,8 +37,14 @@ const MAX_TURNS: usize = 50;
 /// A safeguard that is left out, to show that the properties depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sabotage {
-    /// Forcing records no fork.
-    ForgetForks,
+    /// A removed member takes every removal for that of a quorum, unless a peer reports a fork.
+    AssumeProof,
+    /// A removed member counts only the writes that it knows as committed.
+    IgnoreTail,
+    /// A removed member compares only the indexes of a fork with its own.
+    IgnoreTerms,
+    /// One of two voters takes its old ID when it is empty, and elects the other.
+    TakeOldId,
     /// An empty member takes its old ID as if it had never run.
     IgnoreLostVolume,
     /// A member obeys `--force-new-cluster` whatever its peers report.
@@ -143,6 +150,11 @@ fn has_two_clusters(world: &World) -> bool {
     hosts().any(|one| hosts().any(|other| serves_apart(one, other)))
 }
 
+fn leads_without_a_write(world: &World) -> bool {
+    let mut acknowledged = (world.writes_left + 1..=WRITES).map(Entry::Write);
+    acknowledged.any(|write| world.leaders().any(|at| !world.log(at).contains(&write)))
+}
+
 fn has_writes_on_both_sides(world: &World) -> bool {
     let hosts = || 0..world.hosts.len();
     let has_more = |one, other| world.writes(one).any(|it| !world.log(other).contains(it));
@@ -184,8 +196,11 @@ impl Model for Starts {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(NO_VOTE_WITH_GAP, |_, world| !votes_with_gap(world)),
-            Property::<Self>::always(NO_LAST_COPY_SET_ASIDE, |_, world| {
+            Property::<Self>::always(KEEPS_LAST_COPY, |_, world| {
                 world.is_rolled_back || !world.has_dropped_last_copy
+            }),
+            Property::<Self>::always(NO_WRITE_LOST, |_, world| {
+                world.may_lack_writes || !leads_without_a_write(world)
             }),
             Property::<Self>::always(ONE_CLUSTER, |_, world| {
                 world.is_excused || !has_two_clusters(world)
@@ -248,17 +263,59 @@ fn the_properties_hold_for_three_members() {
     check(3, 2);
 }
 
+fn has_fault(actions: &[Action], wanted: Fault) -> bool {
+    (actions.iter()).any(|it| matches!(it, Action::Fault(_, fault) if *fault == wanted))
+}
+
 #[test]
-fn without_the_record_of_forks_a_forced_member_makes_the_majority_drop_its_writes() {
-    let actions = counterexample(3, 2, Sabotage::ForgetForks, NO_LAST_COPY_SET_ASIDE);
+fn without_a_proof_a_forcing_that_leaves_no_record_makes_a_member_drop_its_writes() {
+    let actions = counterexample(2, 1, Sabotage::AssumeProof, KEEPS_LAST_COPY);
+    assert!(has_fault(&actions, Fault::ForceWithoutRecord));
+}
+
+#[test]
+fn without_its_uncommitted_entries_a_member_drops_an_acknowledged_write() {
+    let actions = counterexample(2, 2, Sabotage::IgnoreTail, KEEPS_LAST_COPY);
     assert!(actions.iter().any(is_forcing));
+}
+
+#[test]
+fn without_the_terms_of_a_fork_a_deposed_leaders_entry_passes_for_a_write() {
+    let actions = counterexample(3, 2, Sabotage::IgnoreTerms, KEEPS_LAST_COPY);
+    assert!(has_fault(&actions, Fault::IsolateWhileWriting));
+}
+
+#[test]
+fn under_their_old_ids_two_voters_lose_writes_when_their_mounts_fail_in_turn() {
+    let actions = counterexample(2, 3, Sabotage::TakeOldId, NO_WRITE_LOST);
+    assert!(has_fault(&actions, Fault::RestoreOldVolume));
+}
+
+#[test]
+fn only_its_missing_publication_keeps_a_survivor_from_following_a_second_bootstrap() {
+    for (absent, is_overwritten) in [(Some(3), false), (None, true)] {
+        let mut model = Starts::new(3, 0, SecondWrite::Anywhere, None);
+        let world = &mut model.initial;
+        world.elect(0);
+        world.apply(Action::Write(0), None);
+        world.hosts[2].process = Process::Down;
+        for (host, mut wiped) in world.hosts[..2].iter_mut().zip(World::new(3, 0, 0).hosts) {
+            wiped.volume.log.insert(0, Entry::BootstrapWithout(absent));
+            *host = wiped;
+        }
+        let found = model
+            .checker()
+            .spawn_bfs()
+            .join()
+            .discovery(KEEPS_LAST_COPY);
+        assert_eq!(found.is_some(), is_overwritten);
+    }
 }
 
 #[test]
 fn without_the_record_of_a_lost_volume_a_wiped_member_votes() {
     let actions = counterexample(2, 1, Sabotage::IgnoreLostVolume, NO_VOTE_WITH_GAP);
-    let is_loss = |it: &Action| matches!(it, Action::Fault(_, Fault::LoseVolume));
-    assert!(actions.iter().any(is_loss));
+    assert!(has_fault(&actions, Fault::LoseVolume));
 }
 
 #[test]

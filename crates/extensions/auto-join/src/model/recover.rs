@@ -50,9 +50,11 @@ fn remnant(world: &World, at: usize) -> Remnant {
     };
     let roles = Roles::after(&volume.log);
     let is_marked = survey.state.removed_id().is_some();
+    let (last, last_term) = volume.last();
     Remnant {
         member_id: wide(id),
-        last: volume.committed(),
+        last,
+        last_term,
         committed: volume.committed(),
         applied: volume.committed(),
         voters: roles.voters.into_iter().map(wide).collect(),

@@ -3,7 +3,8 @@
 use bootstrap::Placement;
 use data_dir::peer::Status;
 use data_dir::{
-    Evidence, Fork, Gap, JoinStage, LogSurvey, Plan, Refusal, Run, Vote, forks_after_forcing, plan,
+    Evidence, Fork, Gap, JoinStage, LogSurvey, Plan, Refusal, Removal, Run, Survey, Vote,
+    forks_after_forcing, plan,
 };
 
 use super::Sabotage;
@@ -53,9 +54,38 @@ impl Start<'_> {
         };
     }
 
+    fn survey(&self) -> Survey {
+        let mut survey = self.volume().survey(self.at);
+        if let (Some(Sabotage::IgnoreTail), Some(contents)) = (self.sabotage, &mut survey.contents)
+        {
+            contents.last_write = contents.committed;
+        }
+        survey
+    }
+
+    /// Returns the response of the peer on host `at`.
+    fn status(&self, at: usize) -> Option<Status> {
+        let mut status = self.world.status(self.at, at)?;
+        match (self.sabotage, &mut status) {
+            (Some(Sabotage::ForceDespitePeers), _) if self.force => return None,
+            (Some(Sabotage::AssumeProof), Status::Running(view)) => {
+                let remaining: Vec<u64> = view.members.iter().map(|it| it.id).collect();
+                view.removals.extend(view.removed.iter().map(|&id| Removal {
+                    id,
+                    remaining: remaining.clone(),
+                }));
+            }
+            (Some(Sabotage::IgnoreTerms), Status::Running(view)) => {
+                view.forks.iter_mut().for_each(|it| it.terms.clear());
+            }
+            _ => {}
+        }
+        Some(status)
+    }
+
     /// Follows the plan through one round of responses, up to the next step that changes anything.
     pub fn decide(&mut self, announced: Announced, is_overdue: bool) {
-        let survey = self.volume().survey(self.at);
+        let survey = self.survey();
         let intent = self.world.intent(self.at, self.force);
         let mut evidence = Evidence::default();
         let mut step = plan(&survey, &intent, &evidence);
@@ -65,10 +95,8 @@ impl Start<'_> {
                 return self.enter(Announced::Forcing, Vec::new());
             }
             let others = (0..self.world.hosts.len()).filter(|it| *it != self.at);
-            let is_deaf = self.force && self.sabotage == Some(Sabotage::ForceDespitePeers);
-            let status = |it| self.world.status(self.at, it).filter(|_| !is_deaf);
             evidence = Evidence {
-                statuses: Some(others.map(status).collect()),
+                statuses: Some(others.map(|it| self.status(it)).collect()),
                 is_overdue: is_overdue && self.sabotage != Some(Sabotage::WaitWithoutDeadline),
             };
             step = plan(&survey, &intent, &evidence);
@@ -94,12 +122,7 @@ impl Start<'_> {
     }
 
     fn set_aside(&mut self, id: Id) {
-        let world = &*self.world;
-        let at = self.at;
-        let others = || (0..world.hosts.len()).filter(|it| *it != at);
-        let is_last_copy = |write: &Entry| !others().any(|it| world.log(it).contains(write));
-        let has_last_copy = world.writes(at).any(is_last_copy);
-        self.world.has_dropped_last_copy |= has_last_copy;
+        self.world.has_dropped_last_copy |= self.world.has_last_copy(self.at);
         let mark = Operation::WriteRecord(id, JoinStage::Removed);
         self.enter(Announced::Starting, vec![mark, Operation::MoveAside]);
     }
@@ -144,7 +167,7 @@ impl Start<'_> {
             }
             let is_hidden = |it| self.world.status(self.at, it).is_none();
             self.world.is_excused |= self.world.is_forcing_dangerous(self.at, is_hidden);
-            pending.extend(forcing(&volume, self.sabotage));
+            pending.extend(forcing(forks_after(&volume)));
         }
         self.launch(id, run, pending);
     }
@@ -171,7 +194,7 @@ impl Start<'_> {
             position: self.at,
             id: self.volume().reserved_id(),
         };
-        match round.decide() {
+        match self.old_place().map_or_else(|| round.decide(), Step::Start) {
             Step::Wait(_) => {}
             Step::Reserve | Step::Leave | Step::Adopt(_) => {
                 let host = &mut self.world.hosts[self.at];
@@ -182,6 +205,26 @@ impl Start<'_> {
             Step::Request { position, .. } => self.request(position, round.id.unwrap()),
             Step::Start(placement) => self.join(&placement, &round),
         }
+    }
+
+    /// Returns the place under its old ID as one of two voters, which only a sabotaged member takes.
+    fn old_place(&self) -> Option<Placement> {
+        let may_have_run = match self.sabotage? {
+            Sabotage::TakeOldId => true,
+            Sabotage::IgnoreLostVolume => false,
+            _ => return None,
+        };
+        let statuses = (0..self.world.hosts.len()).filter_map(|it| self.status(it));
+        let mut lists = statuses.filter_map(|status| match status {
+            Status::Running(view) => Some(view.members),
+            _ => None,
+        });
+        let members = lists.find(|all| all.len() == 2 && all.iter().all(|it| !it.is_learner))?;
+        Some(Placement::Existing {
+            cluster_id: CLUSTER,
+            members,
+            may_have_run,
+        })
     }
 
     /// Takes the next step of the admission by the member on host `admitter`.
@@ -216,7 +259,7 @@ impl Start<'_> {
         let wide_id = own.expect("a placement has the member").id;
         let id = narrow(wide_id);
         let is_reserved = round.id == Some(wide_id);
-        let has_run = *may_have_run && self.sabotage != Some(Sabotage::IgnoreLostVolume);
+        let has_run = *may_have_run;
         let run = self.run(
             self.volume(),
             LogSurvey::New { has_run },
@@ -236,14 +279,17 @@ impl Start<'_> {
     }
 }
 
-/// Returns the changes of `DataDir::force_new_cluster`, in its order.
-pub fn forcing(volume: &Volume, sabotage: Option<Sabotage>) -> [Operation; 4] {
-    let mut forks = forks_after_forcing(
+/// Returns the forks that a forcing of this volume records.
+pub fn forks_after(volume: &Volume) -> Vec<Fork> {
+    forks_after_forcing(
         volume.forks.clone(),
         &volume.membership(),
         volume.committed(),
-    );
-    forks.retain(|_| sabotage != Some(Sabotage::ForgetForks));
+    )
+}
+
+/// Returns the changes of `DataDir::force_new_cluster`, in its order.
+pub fn forcing(forks: Vec<Fork>) -> [Operation; 4] {
     [
         Operation::WriteForks(forks),
         Operation::DiscardRecord,
@@ -278,6 +324,8 @@ impl World {
             Operation::DiscardRecord => volume.record = None,
             Operation::AppendRemovals => {
                 let id = volume.id.expect("it has a log");
+                volume.discard_tail();
+                self.may_lack_writes = true;
                 let roles = Roles::after(&volume.log);
                 let promotion = (!roles.voters.contains(&id)).then_some(Entry::AddVoter(id));
                 let others = roles.voters.into_iter().chain(roles.learners);

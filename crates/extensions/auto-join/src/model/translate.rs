@@ -4,7 +4,7 @@ use data_dir::peer::{Objection, Status, Survivor, Vacancy, View};
 use data_dir::{Contents, Intent, JoinRecord, JoinStage, Listing, LocalState, Survey, Vote};
 use membership::{Member, Membership, Settings, Version};
 
-use super::world::{Announced, Id, Process, Roles, Volume, World, host_of};
+use super::world::{Announced, Entry, Id, Process, Roles, Tail, Volume, World, host_of};
 use crate::role::Role;
 
 pub const CLUSTER: u64 = 77;
@@ -27,14 +27,16 @@ pub fn listed(at: usize) -> Member {
     }
 }
 
-fn members(roles: &Roles) -> Vec<Member> {
+/// Returns the members with these `roles`, of which the `absent` one has never published itself.
+fn members(roles: &Roles, absent: Option<Id>) -> Vec<Member> {
     let member = |id: &Id| {
         let listed = listed(host_of(*id));
         let is_learner = roles.learners.contains(id);
+        let has_run = !is_learner && absent != Some(*id);
         Member {
             id: wide(*id),
             is_learner,
-            client_urls: Vec::from_iter((!is_learner).then(|| listed.name.clone())),
+            client_urls: Vec::from_iter(has_run.then(|| listed.name.clone())),
             ..listed
         }
     };
@@ -42,9 +44,26 @@ fn members(roles: &Roles) -> Vec<Member> {
     ids.map(member).collect()
 }
 
+impl Entry {
+    /// Returns a term that tells an attempt from the entries that replace it.
+    pub fn term(self) -> u64 {
+        if self == Self::Attempt { 1 } else { 2 }
+    }
+}
+
 impl Volume {
+    /// Returns the index of the last entry that the member knows as committed.
     pub fn committed(&self) -> u64 {
-        self.log.len() as u64
+        self.log.len() as u64 - u64::from(self.tail == Tail::Acknowledged)
+    }
+
+    /// Returns the index and the term of the last entry, committed or not.
+    pub fn last(&self) -> (u64, u64) {
+        let length = self.log.len() as u64;
+        match self.tail {
+            Tail::Attempt => (length + 1, Entry::Attempt.term()),
+            _ => (length, self.log.last().map_or(0, |it| it.term())),
+        }
     }
 
     pub fn membership(&self) -> Membership {
@@ -56,7 +75,11 @@ impl Volume {
         };
         let roles = Roles::after(&self.log);
         let removed: Vec<_> = roles.removed.iter().copied().map(wide).collect();
-        Membership::of(settings, members(&roles), removed, None)
+        let absent = match self.log.first() {
+            Some(Entry::BootstrapWithout(id)) => *id,
+            _ => None,
+        };
+        Membership::of(settings, members(&roles, absent), removed, None)
     }
 
     /// Returns the survey of this volume on host `at`, with its contents.
@@ -65,6 +88,7 @@ impl Volume {
             is_force_spent: it.is_force_spent,
             ..JoinRecord::new(&listed(at).name, wide(it.id), it.stage)
         });
+        let (last_write, last_write_term) = self.last();
         Survey {
             state: LocalState {
                 gap: self.gap,
@@ -77,7 +101,8 @@ impl Volume {
             contents: Some(Contents {
                 members: Some(self.membership()),
                 committed: self.committed(),
-                last_write: self.committed(),
+                last_write,
+                last_write_term,
             }),
             ..Survey::default()
         }
@@ -151,6 +176,7 @@ impl World {
             members: membership.members().cloned().collect(),
             removed: membership.removed().collect(),
             forks: forks.cloned().collect(),
+            removals: volume.removals.clone(),
             ..View::default()
         }
     }

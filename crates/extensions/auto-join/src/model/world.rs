@@ -1,14 +1,17 @@
 //! The state of the model, and Raft in the abstract.
 //!
-//! A log has only committed entries. An election, a commit and a catch-up are one step each, and a
-//! leader without a quorum steps down at once. The simulator covers what that leaves out.
+//! A log has committed entries, and a [`Tail`] that its member does not know as committed. An election,
+//! a commit and a catch-up are one step each, and a leader without a quorum steps down at once.
+//! The simulator covers what that leaves out.
 
 use std::collections::BTreeSet;
 
 use data_dir::recovery::can_elect;
-use data_dir::{Fork, Gap, JoinStage, Vote};
+use data_dir::{Fork, Gap, JoinStage, Removal, Vote};
+use peer_transport::Opinion;
 
 use super::start::Operation;
+use super::translate::wide;
 
 /// A member ID. Host `h` gets the IDs `h + 1`, `h + 1 + MAX_HOSTS`, and so on.
 pub type Id = u8;
@@ -22,9 +25,24 @@ pub fn host_of(id: Id) -> usize {
 pub enum Entry {
     /// A client's write, with a number that no other has.
     Write(u8),
+    /// A write that no client has seen acknowledged, from an earlier term than any other entry at its index.
+    Attempt,
+    /// Begins the log of a second cluster with the old IDs, which has never seen this member run.
+    BootstrapWithout(Option<Id>),
     AddVoter(Id),
     AddLearner(Id),
     Remove(Id),
+}
+
+/// The end of a log, which a crash leaves without its commit index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Tail {
+    #[default]
+    None,
+    /// The last entry is an acknowledged write. The commit index is stored only with the next entry.
+    Acknowledged,
+    /// An [`Entry::Attempt`] follows the last entry, and has reached no other member.
+    Attempt,
 }
 
 /// The members after a log.
@@ -40,7 +58,7 @@ impl Roles {
         let mut roles = Self::default();
         for entry in log {
             let (id, list) = match *entry {
-                Entry::Write(_) => continue,
+                Entry::Write(_) | Entry::Attempt | Entry::BootstrapWithout(_) => continue,
                 Entry::AddVoter(id) => (id, 0),
                 Entry::AddLearner(id) => (id, 1),
                 Entry::Remove(id) => (id, 2),
@@ -71,15 +89,49 @@ pub struct Volume {
     /// The ID in the WAL, if there is one.
     pub id: Option<Id>,
     pub log: Vec<Entry>,
+    pub tail: Tail,
     /// Whether the WAL ends before the database.
     pub ends_early: bool,
     pub gap: Option<Gap>,
     pub record: Option<Record>,
     pub forks: Vec<Fork>,
+    pub removals: Vec<Removal>,
     /// The loss that the member has had the chance to see. Only the properties read this.
     pub seen_loss: Option<Gap>,
     /// Whether this is an old copy, which may lack entries without its member being able to see it.
     pub is_old: bool,
+}
+
+impl Volume {
+    /// Commits the whole log, as an election and `etcdutl recover` do.
+    pub fn commit_tail(&mut self) {
+        if std::mem::take(&mut self.tail) == Tail::Attempt {
+            self.log.push(Entry::Attempt);
+        }
+    }
+
+    /// Discards what is not known as committed, as `--force-new-cluster` does.
+    pub fn discard_tail(&mut self) {
+        if std::mem::take(&mut self.tail) == Tail::Acknowledged {
+            self.log.pop();
+        }
+    }
+
+    /// Appends and applies an entry that a quorum has.
+    fn append(&mut self, entry: Entry) {
+        self.log.push(entry);
+        self.tail = match entry {
+            Entry::Write(_) => Tail::Acknowledged,
+            _ => Tail::None,
+        };
+        if let Entry::Remove(id) = entry
+            && self.id != Some(id)
+        {
+            let remaining = self.membership().members().map(|it| it.id).collect();
+            let id = wide(id);
+            Removal { id, remaining }.add_to(&mut self.removals);
+        }
+    }
 }
 
 /// What a starting process reports to its peers.
@@ -133,7 +185,9 @@ pub struct World {
     pub is_excused: bool,
     /// Whether an old copy of a current member has come back. Its peers cannot see what it has lost.
     pub is_rolled_back: bool,
-    /// Whether a member has decided to set aside a write that no other directory has.
+    /// Whether a forcing or a copy of a volume may have cost acknowledged writes.
+    pub may_lack_writes: bool,
+    /// Whether a member has given up a write that no other directory has.
     pub has_dropped_last_copy: bool,
 }
 
@@ -167,6 +221,7 @@ impl World {
             faults_left,
             is_excused: false,
             is_rolled_back: false,
+            may_lack_writes: false,
             has_dropped_last_copy: false,
         }
     }
@@ -206,7 +261,25 @@ impl World {
         self.running(at).is_some_and(is_member)
             && self.reaches(leader, at)
             && (at == leader || !self.is_leader(at))
-            && self.log(leader).starts_with(self.log(at))
+            && (self.log(leader).starts_with(self.log(at)) || self.can_overwrite(leader, at))
+    }
+
+    /// Returns whether the `leader` of a second cluster with the old IDs passes the vetting of the
+    /// member on host `at`. Raft would then replace that member's log.
+    fn can_overwrite(&self, leader: usize, at: usize) -> bool {
+        let volume = &self.hosts[leader].volume;
+        let passes = |id| {
+            let listed: Vec<_> = volume.membership().members().cloned().collect();
+            Opinion::of(&listed, wide(id)) != Opinion::Denies
+        };
+        matches!(volume.log.first(), Some(Entry::BootstrapWithout(_)))
+            && self.hosts[at].volume.id.is_some_and(passes)
+    }
+
+    /// Returns whether host `at` has a write that no other host has.
+    pub fn has_last_copy(&self, at: usize) -> bool {
+        let others = || (0..self.hosts.len()).filter(|it| *it != at);
+        (self.writes(at)).any(|write| !others().any(|it| self.log(it).contains(write)))
     }
 
     /// Returns the host of the leader that the member on host `at` follows.
@@ -233,10 +306,19 @@ impl World {
     pub fn commit(&mut self, at: usize, entry: Entry) {
         for other in 0..self.hosts.len() {
             if other != at && self.leader_of(other) == Some(at) {
-                self.hosts[other].volume.log.push(entry);
+                self.hosts[other].volume.append(entry);
             }
         }
-        self.hosts[at].volume.log.push(entry);
+        self.hosts[at].volume.append(entry);
+    }
+
+    /// Makes the member on host `at` the leader. Its first entry commits all earlier ones.
+    pub fn elect(&mut self, at: usize) {
+        self.hosts[at].process = Process::Running {
+            vote: Vote::Allowed,
+            is_leader: true,
+        };
+        self.hosts[at].volume.commit_tail();
     }
 
     /// Lets leaders without a quorum step down, and the followers of the others catch up.
@@ -252,10 +334,13 @@ impl World {
         for at in 0..self.hosts.len() {
             if let Some(leader) = self.leader_of(at).filter(|leader| *leader != at) {
                 let log = self.log(leader).to_vec();
+                let tail = self.hosts[leader].volume.tail;
+                self.has_dropped_last_copy |= self.has_last_copy(at);
                 let Host {
                     volume, process, ..
                 } = &mut self.hosts[at];
                 volume.log = log;
+                volume.tail = tail;
                 volume.gap = None;
                 volume.seen_loss = None;
                 volume.is_old = false;

@@ -14,6 +14,9 @@
 //! With two voters, the other one is no quorum. Nothing is committed without it, though, unless a
 //! conf change that it has not applied has enlarged the cluster. The recovering member therefore
 //! votes for it, and that election takes the place of the first phase.
+//!
+//! That does not hold for a member that has lost its volume, which may only have failed to mount. The
+//! two voters could each have a second volume with the same ID, and either pair could elect a leader.
 
 use raft::eraftpb::{self, MessageType as Type};
 
@@ -33,8 +36,8 @@ const MAY_LACK_ENTRIES: &[u8] = b"two-voters-changing";
 pub(super) struct CatchUp {
     /// Index of the last entry in the database.
     database_index: u64,
-    /// The other one of two voters. It gets a vote even if its request has no context, as etcd's
-    /// have none. Its appends are then checked for a conf change instead.
+    /// The other one of two voters, if it has revealed the old copy. It gets a vote even if its request
+    /// has no context, as etcd's have none. Its appends are then checked for a conf change instead.
     other_voter: Option<u64>,
     /// The leader was elected by such a request.
     checks_appends: bool,
@@ -73,7 +76,8 @@ impl CatchUp {
             self.other_voter = None;
         }
         let has_all = request.context == HAS_ALL_ENTRIES || self.other_voter == Some(request.from);
-        has_all && request.index >= self.database_index
+        let has_volume = self.database_index > 0;
+        has_all && has_volume && request.index >= self.database_index
     }
 }
 

@@ -202,25 +202,25 @@ fn a_leader_does_not_count_on_a_member_with_an_incomplete_log() {
     assert_eq!(leader.progress()[1].matched, 0);
 }
 
-/// Member 2, with an empty log.
-fn without_volume(other_voter: Option<u64>) -> Core {
+/// Member 2, whose log ends before its database, or that has lost both.
+fn recovering(has_volume: bool) -> Core {
     let start = Start {
         incomplete_log: true,
-        other_voter,
+        conf_index: has_volume.into(),
         ..Start::default()
     };
     Core::new(Config::new(2), start, 1).unwrap()
 }
 
-/// Lets `survivor`, which is member 1, campaign with only `wiped` in reach. Returns whether it wins.
-fn is_elected(survivor: &mut Core, wiped: &mut Core) -> bool {
+/// Lets `survivor`, which is member 1, campaign with only `other` in reach. Returns whether it wins.
+fn is_elected(survivor: &mut Core, other: &mut Core) -> bool {
     for _ in 0..50 {
         survivor.tick();
         let sent = settle(survivor).messages;
         for message in sent.into_iter().filter(|message| message.to == 2) {
-            wiped.step(message).unwrap();
+            other.step(message).unwrap();
         }
-        for message in settle(wiped).messages {
+        for message in settle(other).messages {
             survivor.step(message).unwrap();
         }
     }
@@ -228,15 +228,20 @@ fn is_elected(survivor: &mut Core, wiped: &mut Core) -> bool {
 }
 
 #[test]
-fn wiped_member_elects_only_the_other_one_of_two_voters() {
-    let mut wiped = without_volume(None);
-    assert!(!is_elected(&mut core(&[1, 2, 3], &[]), &mut wiped));
-    assert!(is_elected(&mut core(&[1, 2], &[3]), &mut wiped));
-    assert_eq!(wiped.committed(), 11);
+fn a_member_with_a_short_log_elects_only_the_other_one_of_two_voters() {
+    let mut other = recovering(true);
+    assert!(!is_elected(&mut core(&[1, 2, 3], &[]), &mut other));
+    assert!(is_elected(&mut core(&[1, 2], &[3]), &mut other));
+    assert_eq!(other.committed(), 11);
 }
 
 #[test]
-fn wiped_member_does_not_elect_a_survivor_with_a_pending_conf_change() {
+fn a_wiped_member_does_not_even_elect_the_other_one_of_two_voters() {
+    assert!(!is_elected(&mut core(&[1, 2], &[]), &mut recovering(false)));
+}
+
+#[test]
+fn a_member_with_a_short_log_does_not_elect_a_survivor_with_a_pending_conf_change() {
     let mut survivor = leader_of(&[1, 2], &[]);
     crate::acknowledge(&mut survivor, 2, 11);
     settle(&mut survivor);
@@ -244,43 +249,38 @@ fn wiped_member_does_not_elect_a_survivor_with_a_pending_conf_change() {
     settle(&mut survivor);
     (0..30).for_each(|_| survivor.tick());
     settle(&mut survivor);
-    assert!(!is_elected(&mut survivor, &mut without_volume(Some(1))));
+    assert!(!is_elected(&mut survivor, &mut recovering(true)));
 }
 
 /// etcd does not say in its vote request whether it has a pending conf change.
 #[test]
-fn wiped_member_acknowledges_no_pending_conf_change_of_an_etcd_survivor() {
-    for (commit, acknowledgements) in [(2, 1), (1, 0)] {
-        let mut wiped = without_volume(Some(1));
-        let from_etcd = |kind| Message {
-            to: 2,
-            ..message(kind, 1, 3)
-        };
+fn an_old_copy_acknowledges_no_pending_conf_change_of_an_etcd_survivor() {
+    for (commit, acknowledgements) in [(13, 1), (12, 0)] {
+        let mut old = watchful(&[1, 2], &[]);
+        assert!(reveals_loss(&mut old, 2, 13));
         let request = Message {
-            index: 2,
+            index: 13,
             log_term: 2,
-            ..from_etcd(MessageType::MsgVote)
+            ..message(MessageType::MsgVote, 2, 3)
         };
-        wiped.step(request).unwrap();
-        assert!(!settle(&mut wiped).messages[0].reject);
+        old.step(request).unwrap();
+        assert!(!settle(&mut old).messages[0].reject);
         // The member that the change adds campaigns too.
-        let from_added = Message {
-            to: 2,
-            ..message(MessageType::MsgPreVote, 3, 4)
-        };
-        wiped.step(from_added).unwrap();
-        let mut log = [entries(1..=2, 2), entries(3..=3, 3)].concat();
-        log[1] = Entry {
+        old.step(message(MessageType::MsgPreVote, 3, 4)).unwrap();
+        let change = Entry {
             r#type: EntryType::ConfChange as i32,
+            term: 2,
+            index: 13,
             data: prost::Message::encode_to_vec(&add_learner(3)).into(),
-            ..log[1]
         };
         let append = Message {
+            index: 12,
+            log_term: 2,
             commit,
-            entries: log,
-            ..from_etcd(MessageType::MsgApp)
+            entries: [vec![change], entries(14..=14, 3)].concat(),
+            ..message(MessageType::MsgApp, 2, 3)
         };
-        wiped.step(append).unwrap();
-        assert_eq!(settle(&mut wiped).messages.len(), acknowledgements);
+        old.step(append).unwrap();
+        assert_eq!(settle(&mut old).messages.len(), acknowledgements);
     }
 }

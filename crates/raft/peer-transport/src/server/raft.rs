@@ -107,7 +107,8 @@ impl PeerServer {
             }
         };
         shared.observer.received(message.from, bytes.len());
-        if let Err(error) = shared.process(message) {
+        let vetted = self.members.vet(message.from, message.r#type).await;
+        if let Err(error) = vetted.and_then(|()| shared.process(message)) {
             tracing::warn!("local-member-id" = %local, %error, "failed to process Raft message");
             let status = StatusCode::INTERNAL_SERVER_ERROR;
             return reply::error_and_abort(status, "error processing raft message");

@@ -63,6 +63,10 @@ impl PeerServer {
             shared.observer.snapshot_rejected();
             return reply::error(StatusCode::BAD_REQUEST, "wrong raft message type");
         }
+        if let Err(error) = self.members.vet(message.from, message.r#type).await {
+            shared.observer.snapshot_rejected();
+            return reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
+        }
         shared.observer.snapshot_receiving(message.from);
         let sender = message.from;
         let result = self.save_and_step(message, rest, body, start).await;

@@ -1,12 +1,21 @@
 //! Whether the cluster has removed a member with `--auto-join`, and what then becomes of its data.
 //!
-//! [`step`] is the table of cases, and the other functions establish its facts.
+//! [`step`] is the table of cases. The other functions establish whether the member was removed, and
+//! `proof` whether the cluster has its writes.
 
 use membership::{Member, Membership};
 
-use super::{Evidence, Listing, Plan, Question, Refusal};
+use super::{Evidence, Listing, Plan, Question, Refusal, proof};
 use crate::peer::{Status, View, shares_url};
-use crate::{Contents, Fork, Survey};
+use crate::{Contents, Survey};
+
+/// Why a removed member waits while no peer could admit it.
+const NO_LEADER: &str =
+    "this member was removed, and keeps its data until a peer with --auto-join has a leader";
+/// Why a removed member waits although it could join.
+const NO_PROOF: &str = "this member was removed, and keeps its data because no peer can prove that \
+    the cluster has its writes. To join anyway, stop it, move its data away, and start it again; \
+    to keep its writes instead, see 'etcdutl recover'";
 
 /// What suggests that a member was removed.
 #[derive(Clone, Copy)]
@@ -41,7 +50,11 @@ pub(super) fn step(
     };
     if evidence.statuses.is_none() {
         let cluster_id = survey.ids.map(|(_, cluster_id)| cluster_id);
-        return Ok(Some(ask(listing, Status::Starting { cluster_id })));
+        return Ok(Some(ask(
+            listing,
+            Status::Starting { cluster_id },
+            NO_LEADER,
+        )));
     }
     let peers: Vec<&View> = evidence.own_views(survey).collect();
     let Some(sign) = find_sign(id, survey, &peers) else {
@@ -52,20 +65,24 @@ pub(super) fn step(
     };
     let standing = weigh(sign, id, survey, contents, &peers);
     let last_write = contents.last_write;
-    let fork_before_write = first_fork(id, survey, contents, &peers).filter(|it| *it < last_write);
-    let can_join = evidence.views().any(|peer| admits(peer, id, listing));
-    match (standing, fork_before_write, can_join) {
-        (Standing::Member, _, _) | (Standing::Reinstated, None, _) => Ok(None),
-        (_, Some(fork), _) => Err(Refusal::Forked { fork, last_write }),
-        (Standing::Removed, None, true) => Ok(Some(Plan::SetAside(id))),
+    let fork = proof::first_fork_without_writes(id, survey, contents, &peers);
+    let is_admitter = |peer: &&View| admits(peer, id, listing);
+    let can_join = evidence.views().any(|peer| is_admitter(&peer));
+    let mut witnesses = peers.iter().copied().filter(is_admitter);
+    let is_proven = last_write == 0 || witnesses.any(|it| proof::has_writes(it, id, contents));
+    let wait = |reason| Ok(Some(ask(listing, Status::Removed, reason)));
+    match (standing, fork) {
+        (Standing::Member, _) | (Standing::Reinstated, None) => Ok(None),
+        (_, Some(fork)) => Err(Refusal::Forked { fork, last_write }),
         // Until the member can join, its data may be the best that is left.
-        (Standing::Removed, None, false) => Ok(Some(ask(listing, Status::Removed))),
+        (Standing::Removed, None) if !can_join => wait(NO_LEADER),
+        // The peer that has the proof may respond later.
+        (Standing::Removed, None) if !is_proven => wait(NO_PROOF),
+        (Standing::Removed, None) => Ok(Some(Plan::SetAside(id))),
     }
 }
 
-fn ask(listing: &Listing, announced: Status) -> Plan {
-    let reason =
-        "this member was removed, and keeps its data until a peer with --auto-join has a leader";
+fn ask(listing: &Listing, announced: Status, reason: &str) -> Plan {
     Plan::Ask(Question {
         peers: listing.peers.clone(),
         announced,
@@ -120,30 +137,4 @@ fn is_left_behind(own: Option<&Membership>, leader: &View) -> bool {
     own.is_some_and(|own| {
         own.local().is_some() && own.members().any(|it| leader.removed.contains(&it.id))
     })
-}
-
-/// Returns the earliest index after which the log of member `id` differs from that of a peer.
-fn first_fork(id: u64, survey: &Survey, contents: &Contents, peers: &[&View]) -> Option<u64> {
-    let members = contents.members.as_ref();
-    let is_own = |other| other == id || members.is_some_and(|it| it.member(other).is_some());
-    let mut own = survey.state.forks.clone();
-    own.retain(|fork| members.is_none_or(|it| fork.has_happened(it, contents.committed)));
-    let with_peer = |peer: &&View| fork_between(&own, is_own, peer);
-    peers.iter().filter_map(with_peer).min()
-}
-
-/// Returns the index after which the logs of this member and of a `peer` differ, if they do.
-///
-/// IDs are never reused, so a log that still has a member cannot contain the fork that removed it.
-fn fork_between(own: &[Fork], is_own: impl Fn(u64) -> bool, peer: &View) -> Option<u64> {
-    let cuts_own = |fork: &&Fork| fork.removed.iter().any(|id| is_own(*id));
-    let cuts_peer = |fork: &Fork| fork.removed.iter().any(|id| peer.member(*id).is_some());
-    let theirs: Vec<&Fork> = peer.forks.iter().filter(cuts_own).collect();
-    // A peer that has joined by hand knows no older forks, so its list alone proves nothing. One that
-    // was forced as a member of this side has them all.
-    let is_other_side = theirs.iter().any(|fork| !is_own(fork.by));
-    let is_missing = |fork: &&Fork| is_other_side || cuts_peer(fork);
-    let ours = own.iter().filter(|it| !peer.forks.contains(it));
-    let all = ours.filter(is_missing).chain(theirs.iter().copied());
-    all.map(|fork| fork.index).min()
 }

@@ -4,7 +4,7 @@ use membership::{Settings, Version};
 
 use super::*;
 use crate::peer::Survivor;
-use crate::{Contents, Fork, JoinRecord, JoinStage, LocalState};
+use crate::{Contents, Fork, JoinRecord, JoinStage, LocalState, Removal};
 
 /// The only learner in these tests.
 const LEARNER: u64 = 9;
@@ -63,6 +63,18 @@ fn forced_at(index: u64) -> View {
     }
 }
 
+/// Returns the view of member 2, which has been left alone by a removal of member 1 by a quorum.
+fn shrunk() -> View {
+    View {
+        removed: vec![1, 3],
+        removals: vec![Removal {
+            id: 1,
+            remaining: vec![2],
+        }],
+        ..view(&[2], 2)
+    }
+}
+
 fn evidence(views: &[View]) -> Evidence {
     let statuses = views.iter().cloned().map(Status::Running).map(Some);
     Evidence {
@@ -95,6 +107,7 @@ fn survey(members: Membership) -> Survey {
             members: Some(members),
             committed: COMMITTED,
             last_write: COMMITTED,
+            last_write_term: 2,
         }),
         ..Survey::default()
     }
@@ -365,7 +378,53 @@ fn a_stored_removal_does_not_skip_the_question_to_the_peers() {
     };
     let both = [released, forced_at(5)];
     assert!(matches!(step(&both), Err(Refusal::Forked { .. })));
-    assert_eq!(step(&both[..1]), Ok(Plan::SetAside(1)));
+}
+
+fn lacks_proof(survey: &Survey, peer: View) -> bool {
+    match plan(survey, &auto_join(), &evidence(&[peer])) {
+        Ok(Plan::Ask(question)) if question.reason.contains("no peer can prove") => true,
+        Ok(Plan::SetAside(1)) => false,
+        step => panic!("{step:?}"),
+    }
+}
+
+#[test]
+fn a_removed_member_needs_proof_that_no_forcing_has_dropped_its_writes() {
+    let mut survey = survey(own(&[1, 2, 3], &[]));
+    let unrecorded = |ids| View {
+        removed: vec![1],
+        ..view(ids, 2)
+    };
+    // Only one of the members that it knows is left, as after a forcing.
+    assert!(lacks_proof(&survey, unrecorded(&[4, 5, 2])));
+    assert!(!lacks_proof(&survey, unrecorded(&[3, 2])));
+    assert!(!lacks_proof(&survey, shrunk()));
+    // Its database is unreadable.
+    survey.contents.as_mut().unwrap().members = None;
+    assert!(!lacks_proof(&survey, shrunk()));
+    survey.contents.as_mut().unwrap().last_write = 0;
+    assert!(!lacks_proof(&survey, unrecorded(&[2])));
+}
+
+#[test]
+fn a_member_that_was_forced_without_a_record_takes_no_proof_from_the_other_side() {
+    let survey = survey(own(&[1], &[2, 3]));
+    assert!(lacks_proof(&survey, shrunk()));
+    assert!(lacks_proof(&survey, forced_at(COMMITTED)));
+}
+
+#[test]
+fn a_recovered_log_has_a_write_only_if_it_has_its_term_at_that_index() {
+    let survey = survey(own(&[1, 2, 3], &[]));
+    let is_kept = |terms: &[(u64, u64)]| {
+        let mut peer = forced_at(COMMITTED + 5);
+        peer.forks[0].terms = terms.to_vec();
+        plan(&survey, &auto_join(), &evidence(&[peer])) == Ok(Plan::SetAside(1))
+    };
+    assert!(is_kept(&[(4, 2), (COMMITTED + 1, 3)]));
+    assert!(is_kept(&[(COMMITTED + 5, 3)]));
+    assert!(!is_kept(&[(4, 1)]));
+    assert!(!is_kept(&[(4, 2), (COMMITTED, 3)]));
 }
 
 #[test]
@@ -380,7 +439,8 @@ fn a_stored_removal_yields_to_a_working_cluster_that_lists_the_member() {
     assert!(matches!(step(all(), &peers[..1]), Ok(Plan::Run(_))));
     // The first peer lags if another peer, or the member's own log, has the removal.
     assert_eq!(step(all(), &peers), Ok(Plan::SetAside(1)));
-    assert_eq!(step(own(&[2, 3], &[1]), &peers[..1]), Ok(Plan::SetAside(1)));
+    let after_own_removal = step(own(&[2, 3], &[1]), &peers[..1]);
+    assert!(matches!(after_own_removal, Ok(Plan::Ask(_))));
 }
 
 #[test]
@@ -390,7 +450,7 @@ fn a_peer_without_the_flag_counts_only_once_the_operator_has_added_the_member_ag
     let step = |peer: &View| plan(&survey, &auto_join(), &evidence(std::slice::from_ref(peer)));
     let mut peer = View {
         lacks_flag: true,
-        ..view(&[2], 0)
+        ..view(&[3, 2], 0)
     };
     assert!(matches!(step(&peer), Ok(Plan::Ask(_))));
     peer.members.push(Member { id: 4, ..member(1) });
@@ -406,7 +466,7 @@ fn a_fork_that_both_logs_contain_does_not_hinder_a_replacement() {
         survey.state.forks = known(own);
         let peer = View {
             forks: known(theirs),
-            ..forced_at(0)
+            ..shrunk()
         };
         let step = plan(&survey, &auto_join(), &evidence(&[peer]));
         assert_eq!(step, Ok(Plan::SetAside(1)));

@@ -474,6 +474,11 @@ impl ApplyHost for MemberHost<'_> {
         if let Ok(effect) = &verdict.result {
             self.member.update_peers(effect);
         }
+        // The changes that a forcing appends have no request ID, in etcd too.
+        let is_proposed = verdict.for_raft.as_ref().is_some_and(|it| it.id != 0);
+        if is_proposed && let Ok(membership::Effect::RemovePeer(id)) = verdict.result {
+            self.member.extensions.notify(|it| it.member_removed(id));
+        }
         if verdict.removed_self {
             self.leave();
         }

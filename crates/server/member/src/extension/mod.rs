@@ -30,7 +30,7 @@ pub use crate::peers::Peer;
 pub use crate::rpc::inspect::Readable;
 pub use apply::Fingerprint;
 
-/// The calls from the core to an extension. None of them may block.
+/// The calls from the core to an extension. None of them may block, unless it says so.
 pub trait Extension: Send + Sync + 'static {
     /// Spawns the extension's tasks. No entry has been applied yet.
     fn start(self: Arc<Self>) {}
@@ -66,6 +66,10 @@ pub trait Extension: Send + Sync + 'static {
 
     /// Called when the leader's database has replaced this member's, before the next entry.
     fn database_replaced(&self) {}
+
+    /// Called when a quorum has removed another member, before the client gets its response. A forcing
+    /// does not count. This call may sync a file, because apply waits for a commit at this point anyway.
+    fn member_removed(&self, _id: u64) {}
 
     /// Called on the leader when it has revoked an expired lease. Without a revision, the outcome of
     /// that proposal is unknown.

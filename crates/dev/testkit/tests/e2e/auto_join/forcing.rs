@@ -158,8 +158,8 @@ fn members_that_all_restart_with_the_flag_at_once_stay_one_cluster() {
     }
 }
 
-/// Between its two forced removals, the survivor has two voters. A waiting member that saw this
-/// would return under its old ID, just before that ID is removed.
+/// Between its two forced removals, the survivor has two of the old members. A removed member that saw
+/// this would take it for proof that no forcing has happened.
 #[test]
 fn a_waiting_member_never_sees_the_membership_of_a_half_replayed_recovery() {
     let mut cluster = Cluster::start_with(&vec![own::etcd(); 3], &["--auto-join"], Builder::syncs);

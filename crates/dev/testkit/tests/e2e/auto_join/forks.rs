@@ -1,8 +1,10 @@
 //! Members that return with their data after another one was forced.
 
+use std::io::Read as _;
 use std::process::Command;
 
-use testkit::{Server, own};
+use testkit::interop::{self, Version};
+use testkit::{Server, need, own};
 
 use super::forcing::{FLAG, restart_forces};
 use super::{
@@ -10,6 +12,7 @@ use super::{
 };
 
 const WAITS: &str = "this member has writes that the forced cluster lacks";
+const LACKS_PROOF: &str = "no peer can prove that the cluster has its writes";
 
 fn has_set_aside(server: &Server) -> bool {
     let mut entries = std::fs::read_dir(server.data_dir()).unwrap();
@@ -33,6 +36,13 @@ fn form_with_late_write() -> Vec<Server> {
         server.stop();
     }
     servers
+}
+
+fn recover(server: &Server) {
+    let mut recover = Command::new(own::etcdutl());
+    recover.args(["recover", "--apply"]);
+    let output = recover.arg(server.data_dir()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// Runs the `etcdutl recover` that a waiting member has logged, with `--apply`.
@@ -82,10 +92,7 @@ fn a_majority_that_a_forced_member_evicts_keeps_its_newer_writes_and_can_be_reco
 #[test]
 fn a_joiner_passes_on_the_fork_that_recover_has_recorded() {
     let mut servers = form_with_late_write();
-    let mut recover = Command::new(own::etcdutl());
-    recover.args(["recover", "--apply"]);
-    let output = recover.arg(servers[0].data_dir()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    recover(&servers[0]);
     wipe(&mut servers[1]);
     servers[..2].iter_mut().for_each(Server::respawn);
     has_key(&servers[1]);
@@ -167,4 +174,77 @@ fn a_voter_keeps_its_data_despite_the_stored_removal_of_an_undone_forcing() {
     has_key(&servers[2]);
     assert!(!has_set_aside(&servers[2]));
     assert_eq!(std::fs::read_to_string(&path).unwrap(), marker);
+}
+
+#[test]
+fn a_member_keeps_a_write_that_it_does_not_know_as_committed() {
+    let mut servers = form(2, &[]);
+    let is_leader = |server: &Server| {
+        let metrics = testkit::web::get(&server.endpoint(), "/metrics");
+        metrics.text().contains("etcd_server_is_leader 1")
+    };
+    // On a busy machine, the leader may step down before the put arrives.
+    eventually("only the leader has appended a write", || {
+        servers.sort_by_key(is_leader);
+        servers[0].stop();
+        super::etcdctl(&servers[1]).run(["put", "late", "uncommitted", "--command-timeout=1s"]);
+        servers[1].kill();
+        if log_has(&servers[1], b"uncommitted") {
+            return Some(());
+        }
+        servers.iter_mut().for_each(Server::respawn);
+        servers.iter().for_each(has_key);
+        None
+    });
+    recover(&servers[0]);
+    servers[0].respawn();
+    has_key(&servers[0]);
+    servers[1].respawn();
+    log_line(&servers[1], &[WAITS]);
+    assert!(!has_set_aside(&servers[1]));
+}
+
+fn log_has(server: &Server, text: &[u8]) -> bool {
+    let mut files = std::fs::read_dir(server.data_dir().join("member/wal")).unwrap();
+    files.any(|file| {
+        let file = std::fs::File::open(file.unwrap().path()).unwrap();
+        let mut start = Vec::new();
+        file.take(1 << 20).read_to_end(&mut start).unwrap();
+        start.windows(text.len()).any(|it| it == text)
+    })
+}
+
+#[test]
+fn a_member_keeps_its_data_after_a_forcing_by_etcd_which_records_no_fork() {
+    let etcd = need!(interop::etcd(Version::V37));
+    let mut servers = form_with_late_write();
+    servers[0].remove_arg("--auto-join");
+    servers[0].add_arg(FLAG);
+    servers[0].respawn_as(etcd);
+    has_key(&servers[0]);
+    servers[0].stop();
+    servers[0].remove_arg(FLAG);
+    servers[0].add_arg("--auto-join");
+    servers[0].respawn_as(own::etcd());
+    has_key(&servers[0]);
+    servers[1].respawn();
+    log_line(&servers[1], &[LACKS_PROOF]);
+    assert_alive_and_unready(&servers[1]);
+    assert!(!has_set_aside(&servers[1]));
+}
+
+#[test]
+fn the_last_member_proves_after_a_restart_that_a_quorum_has_removed_the_other() {
+    let mut servers = form(2, &["--strict-reconfig-check=false"]);
+    let (_, id, _) = members(&servers[0]).remove(1);
+    eventually("the member is removed", || {
+        super::etcdctl(&servers[0]).run(["member", "remove", &id]);
+        (members(&servers[0]).len() == 1).then_some(())
+    });
+    for server in &mut servers {
+        server.stop();
+        server.respawn();
+        has_key(server);
+    }
+    assert!(has_set_aside(&servers[1]));
 }

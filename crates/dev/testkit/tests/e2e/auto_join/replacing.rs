@@ -15,12 +15,22 @@ use super::{
 };
 
 #[test]
-fn one_of_two_voters_returns_under_its_old_id() {
+fn two_voters_lose_nothing_when_their_mounts_fail_in_turn() {
     let mut servers = form(2, &[]);
     let before = members(&servers[0]);
-    wipe(&mut servers[1]);
-    servers[1].respawn();
-    has_key(&servers[1]);
+    for server in &mut servers {
+        let volume = server.home().join("unmounted");
+        server.kill();
+        std::fs::rename(server.data_dir(), &volume).unwrap();
+        server.respawn();
+        log_line(server, &[WAITING, "a lost quorum is never repaired"]);
+        server.kill();
+        // The member has created its directory only if it has reserved an ID.
+        let _ = std::fs::remove_dir_all(server.data_dir());
+        std::fs::rename(&volume, server.data_dir()).unwrap();
+        server.respawn();
+        has_key(server);
+    }
     assert_eq!(members(&servers[1]), before);
 }
 
@@ -302,25 +312,6 @@ fn roll_back_to_sole_voter(count: usize) {
             .then_some(())
     });
     assert_eq!(retry(&servers[0], &["get", "later"]), "later\nwrite\n");
-}
-
-#[test]
-fn a_member_without_data_or_a_leader_serves_no_empty_reads() {
-    let mut servers = form(2, &[]);
-    // The second voter lists both, but is slow to campaign.
-    servers[1].add_arg("--election-timeout=50000");
-    servers[1].add_arg("--initial-election-tick-advance=false");
-    wipe(&mut servers[0]);
-    servers[1].stop();
-    servers[1].respawn();
-    servers[0].respawn();
-    log_line(&servers[0], &["serving peer traffic"]);
-    let output = etcdctl(&servers[0]).run(["get", "k", "--consistency=s", "--dial-timeout=5s"]);
-    assert!(
-        output.code != 0 || output.out() == "k\nv\n",
-        "{}",
-        output.out()
-    );
 }
 
 #[test]

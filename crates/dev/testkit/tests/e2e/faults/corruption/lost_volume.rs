@@ -1,9 +1,7 @@
 //! Members that restart under their old ID with an empty data directory.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use testkit::inject::links::Shape;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, need, own};
 
@@ -97,30 +95,20 @@ async fn a_wiped_member_catches_up_with_a_running_cluster() {
     recovers_by_itself(&[etcd.clone(), etcd]).await;
 }
 
+/// The volume may only have failed to mount, and would later elect a leader without the newer writes.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_voters_recover_from_one_lost_volume() {
-    recovers_by_itself(&[own::etcd()]).await;
-    recovers_by_itself(&[need!(interop::etcd(Version::V37))]).await;
-}
-
-/// The survivor's responses take longer than the probes that a joining member sends to further peers.
-#[tokio::test(flavor = "multi_thread")]
-async fn two_voters_recover_although_the_survivor_responds_slowly() {
-    let mut cluster = Cluster::start_linked(&[own::etcd(), own::etcd()], &[]).await;
-    cluster.move_leader(0).await;
+async fn a_wiped_one_of_two_voters_votes_only_when_the_operator_says_so() {
+    let mut cluster = Cluster::start(&[own::etcd(), own::etcd()], &[]);
     put(&mut clients(&cluster.servers[0]), "k", "before").await;
     wipe(&mut cluster.servers[1]);
-    let delay = |millis| Shape {
-        bytes_per_second: 0,
-        round_trip: Duration::from_millis(millis),
-    };
-    cluster.links().set_shape(delay(1200));
     cluster.servers[1].respawn();
-    let wiped = &cluster.servers[1];
-    wiped.wait_for_log("starting local member");
-    cluster.links().set_shape(delay(0));
-    wiped.wait_for_log("caught up with the leader's log; voting again");
-    assert_eq!(value(wiped, "k").await.as_deref(), Some("before"));
+    cluster.servers[1].wait_for_log("--integrity-report-only lets it vote");
+    await_campaigns(&cluster.servers[0], 1).await;
+    assert!(!cluster.servers[1].log().contains("voting again"));
+    cluster.servers[1].add_arg("--integrity-report-only");
+    cluster.servers[1].restart().unwrap();
+    let restored = value(&cluster.servers[1], "k").await;
+    assert_eq!(restored.as_deref(), Some("before"));
 }
 
 /// The two running members of three are a quorum only with its vote.

@@ -8,6 +8,7 @@ mod logs;
 mod lost_volume;
 mod old_copy;
 mod records;
+mod second_bootstrap;
 mod split;
 mod withdrawal;
 
