@@ -53,7 +53,7 @@ impl Marker {
     pub const OF_DATABASE: [Self; 3] = [Self::CorruptRecords, Self::Quarantined, Self::Withdrawn];
 
     /// The markers whose names have no index.
-    const NAMES: [(Self, &str); 11] = [
+    const NAMES: [(Self, &str); 12] = [
         (Self::Diverged, "differs"),
         (Self::CorruptRecords, "corrupt-records"),
         (Self::Quarantined, "quarantined"),

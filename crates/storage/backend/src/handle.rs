@@ -171,13 +171,14 @@ impl Backend {
         self.pin_latest(bucket)
     }
 
-    /// Pins the state of the last commit, which a crash cannot undo. The view is for one short read,
-    /// and has no position.
+    /// Pins the state of the last commit, which a crash cannot undo. The view is for one short read.
+    /// It has no position if that is unreadable.
     pub fn durable(&self) -> View {
+        let base = self.committed().base.clone();
         let frozen = Frozen {
             batches: Vec::new(),
-            base: self.committed().base.clone(),
-            position: None,
+            position: crate::open::read_position(&base).unwrap_or_default(),
+            base,
         };
         View::new(Arc::new(frozen), None)
     }

@@ -106,9 +106,7 @@ fn code(content: &[u8]) -> String {
 /// Formats settings as identifier-value pairs, such as `3=100 4=65535`.
 fn settings(content: &[u8]) -> String {
     let settings = content.as_chunks::<6>().0.iter().map(|setting| {
-        let [n1, n2, v1, v2, v3, v4] = *setting else {
-            return String::new();
-        };
+        let [n1, n2, v1, v2, v3, v4] = *setting;
         let number = u16::from_be_bytes([n1, n2]);
         format!("{number}={}", u32::from_be_bytes([v1, v2, v3, v4]))
     });

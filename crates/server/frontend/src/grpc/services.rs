@@ -164,7 +164,7 @@ impl<F: Frontend> Services<F> {
         self.settings.max_receive_bytes()
     }
 
-    async fn dispatch(self: Arc<Self>, call: Box<Call>) -> Response<ResponseBody> {
+    async fn dispatch(self: Arc<Self>, mut call: Box<Call>) -> Response<ResponseBody> {
         if call.may_be_costly() {
             return erase(self.dispatch_movable(call)).await;
         }

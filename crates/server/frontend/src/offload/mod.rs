@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::BoxFuture;
+use member_api::presence;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tonic::Status;
@@ -76,6 +77,10 @@ async fn drive<T: Send + 'static>(
     bytes: usize,
     mut work: BoxFuture<'static, T>,
 ) -> Result<T, Status> {
+    // The flag belongs to the task, which stays behind.
+    if let Some(may_have_left) = presence::current() {
+        work = Box::pin(presence::scope(may_have_left, work));
+    }
     let progress = Arc::new(Progress::default());
     loop {
         let waker = Waker::from(Arc::clone(&progress));
@@ -121,5 +126,12 @@ mod tests {
         };
         let places = movable(None, detour, Box::pin(work)).await.unwrap();
         assert_eq!(places, [false, true, true]);
+    }
+
+    #[tokio::test]
+    async fn moved_call_still_knows_that_its_client_may_have_left() {
+        let work = Box::pin(async { presence::current().is_some() });
+        let knows = presence::scope(Arc::default(), drive(None, 1, work));
+        assert!(knows.await.unwrap());
     }
 }

@@ -11,7 +11,8 @@ use primitives::Rng;
 use serde_json::Value;
 use testkit::{Cluster, Etcdctl, Server, files, own, wait};
 
-use super::ctl;
+use super::recover_steps::operator_shell;
+use super::{Backup, ctl};
 
 /// How long members without a quorum get to elect a leader anyway: five election timeouts.
 const NO_QUORUM_WINDOW: Duration = Duration::from_secs(1);
@@ -202,7 +203,7 @@ fn prepare_files(plan: &Value) {
         .flat_map(|step| step["commands"].as_array().unwrap());
     let commands = commands.map(|command| command.as_str().unwrap());
     for command in commands.take_while(|command| !command.starts_with("etcd ")) {
-        Etcdctl::offline("sh").run(["-c", command]).ok();
+        operator_shell(&Backup::directory()).ok(&["-c", command]);
     }
 }
 

@@ -67,11 +67,14 @@ async fn reveal_loss(server: &Server, leader: u64) {
         }
         let status = status(server).await;
         let header = status.header.unwrap();
+        // The status has the term of the last applied entry, and Raft ignores a heartbeat of an old term.
+        let variables = testkit::web::get(&server.endpoint(), "/debug/vars");
+        let variables: serde_json::Value = serde_json::from_slice(&variables.body).unwrap();
         let heartbeat = Message {
             r#type: MessageType::MsgHeartbeat as i32,
             to: header.member_id,
             from: leader,
-            term: status.raft_term,
+            term: variables["raft.status"]["term"].as_u64().unwrap(),
             commit: status.raft_index + 1000,
             ..Message::default()
         };

@@ -74,7 +74,9 @@ async fn member_serves_no_data_from_a_majority_against_it_until_the_hashes_agree
     error_with(&cluster.servers[2], "members have diverged").await;
     cluster.move_leader(2).await;
     let mut damaged = clients(&cluster.servers[2]);
-    let mut watch = WatchStream::open(&damaged, watch_key("k", 0)).await.unwrap();
+    let mut watch = WatchStream::open(&damaged, watch_key("k", 0))
+        .await
+        .unwrap();
     assert!(watch.expect().await.created);
 
     cluster.servers[1].restart().unwrap();
@@ -98,7 +100,10 @@ async fn member_serves_no_data_from_a_majority_against_it_until_the_hashes_agree
     cluster.servers[2].restart().unwrap();
     assert_withdrawn(&cluster.servers[2]).await;
     put(&mut clients(&cluster.servers[0]), "k", "new").await;
-    assert_eq!(value(&cluster.servers[2], "k").await.as_deref(), Some("new"));
+    assert_eq!(
+        value(&cluster.servers[2], "k").await.as_deref(),
+        Some("new")
+    );
     await_marker(&cluster.servers[2], false).await;
 }
 
@@ -167,6 +172,12 @@ async fn learner_withdraws_and_is_not_promoted() {
     error_with(learner, "member has withdrawn").await;
     let voter = &cluster.servers[0];
     let promotion = pb::MemberPromoteRequest { id };
-    assert!(clients(voter).cluster.member_promote(promotion).await.is_err());
+    assert!(
+        clients(voter)
+            .cluster
+            .member_promote(promotion)
+            .await
+            .is_err()
+    );
     assert_eq!(value(voter, "k").await.as_deref(), Some(HEALTHY));
 }
