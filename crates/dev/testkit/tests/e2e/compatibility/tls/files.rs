@@ -166,7 +166,7 @@ async fn hung_files_block_neither_handshakes_nor_revocations_nor_a_stop() {
 
 /// Writes a JWT key pair to two files and returns their paths.
 fn write_token_keys(dir: &Path) -> [String; 2] {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     [
         write_atomically(&dir.join("token.pub"), key.public_key_pem().as_bytes()),
         write_atomically(&dir.join("token.key"), key.serialize_pem().as_bytes()),

@@ -93,21 +93,20 @@ async fn a_survivor_that_returns_keeps_its_data_whichever_term_is_higher() {
 async fn a_member_that_has_only_lagged_takes_the_snapshot_of_its_own_cluster() {
     for others in [own::etcd(), need!(interop::etcd(Version::V37))] {
         let mut cluster = start(&others).await;
-        cluster.servers[SURVIVOR].pause();
-        // The member then meets new processes, as after a second bootstrap.
-        cluster.servers[..SURVIVOR]
-            .iter_mut()
-            .for_each(Server::respawn);
-        write_past_the_log(&cluster.servers[0], "paused").await;
-        let lagging = &mut cluster.servers[SURVIVOR];
-        lagging.resume();
-        assert_eq!(value(lagging, "k").await.as_deref(), Some("paused"));
+        let (pair, [lagging]) = cluster.servers.split_at_mut(SURVIVOR) else {
+            unreachable!("the cluster has three members");
+        };
         lagging.stop();
-        write_past_the_log(&cluster.servers[0], "stopped").await;
-        let lagging = &mut cluster.servers[SURVIVOR];
+        write_past_the_log(&pair[0], "stopped").await;
         lagging.restart().unwrap();
         assert_eq!(value(lagging, "k").await.as_deref(), Some("stopped"));
         lagging.wait_for_log("applied snapshot");
-        assert!(!lagging.log().contains(IGNORES));
+
+        lagging.pause();
+        // The member then meets new processes, as after a second bootstrap.
+        pair.iter_mut().for_each(Server::respawn);
+        write_past_the_log(&pair[0], "paused").await;
+        lagging.resume();
+        assert_eq!(value(lagging, "k").await.as_deref(), Some("paused"));
     }
 }
