@@ -538,7 +538,12 @@ async fn quiet_unshared_watcher_resumes_after_a_compaction() {
 async fn waiting_put_outlasts_the_loss_of_the_quorum() {
     let mut cluster = Cluster::start(&vec![own::etcd(); 2], &[]);
     let endpoints: Vec<_> = cluster.servers.iter().map(Server::endpoint).collect();
-    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers[1].kill();
+    let lacks_leader = || {
+        let health = testkit::web::get(&endpoints[0], "/health").text();
+        health.contains("RAFT NO LEADER").then_some(())
+    };
+    block_in_place(|| wait::until(wait::TIMEOUT, lacks_leader)).expect("the quorum is lost");
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &endpoints, &[]);
     let client = client::Client::builder([proxy.endpoint()])
         .build()
@@ -549,7 +554,6 @@ async fn waiting_put_outlasts_the_loss_of_the_quorum() {
         ..Default::default()
     };
     let mut put = tokio::spawn(async move { client.without_deadline().put(request).await });
-    cluster.servers[0].respawn();
     proxy.wait_for_log("member is unresponsive");
     // Longer than the proxy waits for a call at a frozen member.
     timeout(Duration::from_millis(2500), &mut put)

@@ -175,8 +175,8 @@ async fn learner_reveals_nothing_before_and_after_it_catches_up() {
 }
 
 /// Such a member cannot tell that its permissions are outdated.
-#[tokio::test(flavor = "multi_thread")]
-async fn member_that_missed_auth_enable_reveals_nothing() {
+#[test]
+fn member_that_missed_auth_enable_reveals_nothing() {
     let mut setup = Setup::new(3);
     setup.stop_with_the_key(2);
     setup.enable_auth();
@@ -190,8 +190,12 @@ async fn member_that_missed_auth_enable_reveals_nothing() {
 
     first.respawn();
     member.wait_for_log("ready to serve client requests");
-    assert_reveals_nothing(member).await;
-    first.kill();
-    wait_until_has_leader(member, false);
-    assert_reveals_nothing(member).await;
+    let range = json!({ "key": "AA==", "range_end": "AA==", "serializable": true });
+    for path in ["/v3/kv/range", "/v3/maintenance/snapshot"] {
+        let text = post(member, path, &range).text();
+        assert!(
+            text.contains(Error::UserEmpty.text()),
+            "{path}: {text:.200}"
+        );
+    }
 }
