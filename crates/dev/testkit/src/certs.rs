@@ -59,7 +59,7 @@ impl Ca {
         let mut params = params_with_common_name(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect(GENERATION_SUCCEEDS);
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect(GENERATION_SUCCEEDS);
         Self(CertifiedIssuer::self_signed(params, key).expect(GENERATION_SUCCEEDS))
     }
 
@@ -100,7 +100,7 @@ impl Ca {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         change(&mut params);
-        let key = KeyPair::generate().expect(GENERATION_SUCCEEDS);
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect(GENERATION_SUCCEEDS);
         let cert = params
             .signed_by(&key, &self.0)
             .expect(GENERATION_SUCCEEDS)

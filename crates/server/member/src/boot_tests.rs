@@ -694,11 +694,12 @@ fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
     run(async {
         let (data, request) = foreign_put(id, "mine");
         let proposed = Proposed::Request(data.clone(), request);
-        let wait = member
-            .log
-            .pending()
-            .register(id, proposed, Instant::now())
-            .0;
+        let wait = member.log.pending().register(
+            id,
+            proposed,
+            &consensus::Handoff::default(),
+            Instant::now(),
+        );
         let foreign = Proposal::new(0, foreign_put(id, "foreign").0);
         member.node().propose(vec![foreign]).unwrap();
         let update = membership::Change::Update {

@@ -46,7 +46,13 @@ impl Ca {
 
     pub fn limited(name: &str, constraints: BasicConstraints) -> Self {
         let params = ca_params(name, constraints);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        Self(
+            CertifiedIssuer::self_signed(
+                params,
+                KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            )
+            .unwrap(),
+        )
     }
 
     pub fn with_key(name: &str, key: KeyPair) -> Self {
@@ -57,7 +63,13 @@ impl Ca {
     pub fn expired(name: &str) -> Self {
         let mut params = ca_params(name, BasicConstraints::Unconstrained);
         params.not_after = rcgen::date_time_ymd(2020, 1, 1);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        Self(
+            CertifiedIssuer::self_signed(
+                params,
+                KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            )
+            .unwrap(),
+        )
     }
 
     /// Issues an intermediate CA.
@@ -72,7 +84,7 @@ impl Ca {
     ) -> Self {
         let mut params = ca_params(name, BasicConstraints::Unconstrained);
         change(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
@@ -91,7 +103,11 @@ impl Ca {
     /// Issues a certificate for both server and client use, after applying `change` to its
     /// parameters.
     pub fn issue(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Leaf {
-        self.issue_for(&KeyPair::generate().unwrap(), name, change)
+        self.issue_for(
+            &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            name,
+            change,
+        )
     }
 
     /// Like [`Self::issue`], for a given key.
