@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use backup::Id;
-use backup::write::{MarkerContent, Marker};
+use backup::write::{Marker, MarkerContent};
 use go_compat::Hex;
 use membership::{Change, Membership};
 
