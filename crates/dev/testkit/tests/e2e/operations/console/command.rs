@@ -245,7 +245,7 @@ fn fails_over_to_a_member_with_a_console() {
         status == 502 && body.to_string().contains("unreachable"),
         "{body}"
     );
-    cluster.servers[0].respawn();
+    cluster.servers[..2].iter_mut().for_each(Server::respawn);
     let has_recovered = || {
         std::thread::sleep(Duration::from_millis(100));
         (proxy.api().status("quorum", json!({})) == 200).then_some(())
