@@ -223,11 +223,15 @@ impl<'a> Loaded<'a> {
         let identity = log_start(&parts.state.membership);
         let snapshotter = raft.snapshotter.clone();
         let conf_state = raft.start.conf_state.clone();
-        let snapshots = Snapshots::new(
+        let mut snapshots = Snapshots::new(
             config.snapshot_interval(),
             raft.start.snapshot.index,
             raft.snapshot_at,
         );
+        if parts.state.membership.read().downgrade().is_enabled() {
+            // A crash may have prevented the snapshot that the lower storage version waits for.
+            snapshots.force();
+        }
         let (running, hooks, apply) = parts.start_raft(raft, start_node)?;
 
         let observer = parts.env.observer.take();

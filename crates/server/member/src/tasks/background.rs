@@ -29,6 +29,8 @@ pub struct Signals {
     pub first_commit_in_term: Notify,
     /// The cluster version changed.
     pub cluster_version: Notify,
+    /// The index of the Raft snapshot whose WAL record awaits its sync, or 0.
+    pub unsynced_snapshot: std::sync::atomic::AtomicU64,
     /// A snapshot from the leader was applied.
     pub snapshot_applied: Notify,
     /// A leader has revealed that the log is incomplete.

@@ -1,12 +1,13 @@
 //! Version monitors: the leader decides the cluster version, and each member moves its storage
 //! version towards it (docs/internals/membership.md).
 
-use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::membershippb::ClusterVersionSetRequest;
-use apply::Op;
+use api::raftpb::{Entry, EntryType};
+use apply::{Op, Request};
 use member_api::State as _;
 use membership::{StorageVersionError, Version, VersionDecision};
 
@@ -173,7 +174,16 @@ fn migrate_storage(member: &Member, target: Version) -> Result<(), StorageVersio
         "cluster version differs from storage version."
     );
     let needed = if target < from {
-        wal_version(member.files.fs.as_ref(), &member.files.dirs.wal)?
+        let entries = entries_to_replay(member)?;
+        // The older release would exit at that entry. The downgrade has forced a snapshot after it.
+        if entries
+            .iter()
+            .any(|entry| sets_version_above(entry, target))
+        {
+            tracing::info!("the storage version waits for a Raft snapshot");
+            return Ok(());
+        }
+        membership::wal_version(&entries)
     } else {
         None
     };
@@ -195,13 +205,27 @@ fn migrate_storage(member: &Member, target: Version) -> Result<(), StorageVersio
     Ok(())
 }
 
-/// Returns the minimum release that can read the WAL entries after the newest snapshot.
-fn wal_version(fs: &dyn disk::Fs, dir: &Path) -> Result<Option<Version>, StorageVersionError> {
+/// Returns the WAL entries after the newest durable snapshot.
+fn entries_to_replay(member: &Member) -> Result<Vec<Entry>, StorageVersionError> {
+    let fs = member.files.fs.as_ref();
+    let dir = &member.files.dirs.wal;
     let read = || {
         let snapshots = wal::valid_snapshots(fs, dir)?;
-        let newest = snapshots.last().cloned().unwrap_or_default();
-        wal::read_only(fs, dir, &newest)
+        let unsynced = member.signals.unsynced_snapshot.load(Ordering::SeqCst);
+        let newest = snapshots.into_iter().rfind(|it| it.index != unsynced);
+        wal::read_only(fs, dir, &newest.unwrap_or_default())
     };
     let log = read().map_err(|error| StorageVersionError::Wal(error.to_string()))?;
-    Ok(membership::wal_version(&log.entries))
+    Ok(log.entries)
+}
+
+/// Returns whether an entry sets the cluster version to one above `target`.
+fn sets_version_above(entry: &Entry, target: Version) -> bool {
+    if entry.r#type != EntryType::Normal as i32 || entry.data.is_empty() {
+        return false;
+    }
+    let Ok(Op::ClusterVersionSet(request)) = Request::decode(&entry.data).map(|it| it.op) else {
+        return false;
+    };
+    (request.ver.parse::<Version>()).is_ok_and(|version| version.cluster() > target)
 }

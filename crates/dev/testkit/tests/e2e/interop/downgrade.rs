@@ -118,7 +118,9 @@ async fn member_that_is_killed_once_it_shows_the_lower_version_starts_as_3_6() {
     let mut server = Server::builder(own::etcd()).syncs().start().unwrap();
     server.wait_storage_version();
     let delay = Duration::from_millis(300);
-    server.syncs().delay("snap/db", delay);
+    // The older release needs both the database's commit and the Raft snapshot, which takes longer.
+    let delays = [("snap/db", Some(delay)), ("member/snap", Some(delay * 4))];
+    server.syncs().combine(&delays);
     let tool = server.etcdctl(own::etcdctl());
     tool.ok(&["--command-timeout=60s", "downgrade", "enable", "3.6"]);
     wait_for_storage_version(std::slice::from_ref(&server), "3.6.0").await;
