@@ -20,7 +20,8 @@ const credentials = ca && {
   certChain: readFileSync(option("cert")),
   privateKey: readFileSync(option("key")),
 };
-const hosts = (ca ? "https://" : "http://") + process.argv[2];
+// Node rejects an IP address as the server name of a TLS connection.
+const hosts = ca ? `https://${process.argv[2].replace("127.0.0.1", "localhost")}` : `http://${process.argv[2]}`;
 
 const connect = (auth) => new Etcd3({ hosts, credentials, auth, dialTimeout: 20_000 });
 const client = connect();

@@ -95,6 +95,8 @@ impl Ca {
         serial.extend(file.bytes().take(15));
         params.serial_number = Some(SerialNumber::from(serial.clone()));
         params.subject_alt_names = vec![dns("localhost"), ip("127.0.0.1")];
+        // Python verifies certificates strictly, and demands this extension.
+        params.use_authority_key_identifier_extension = true;
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
