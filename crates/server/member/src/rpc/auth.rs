@@ -1,6 +1,7 @@
 //! Auth API: caller identification, permission checks, logins, and changes to users and roles.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use api::Error;
 use api::etcdserverpb as pb;
 use apply::{Op, Response};
 use auth::{AuthInfo, AuthOp, AuthResponse, Credentials, Identity, Login};
+use futures_util::FutureExt as _;
 use member_api::{Auth, Caller, Requirement};
 use tokio::sync::oneshot;
 
 use crate::Member;
+use crate::log::Read;
 use crate::rpc::kv::expect_response;
 
 /// How often a request polls the applied index when its token comes from an entry that is not
@@ -170,8 +173,13 @@ impl Member {
         }
     }
 
+    /// Identifies the user of a token, whose login this member may not have applied yet.
     async fn identify_token(&self, token: &str) -> Result<Option<AuthInfo>, Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
+        // After a restore, the index in an old token may never come. A client that gives up before the
+        // deadline would never learn that it must log in again, so a linearizable read ends the wait.
+        let mut read = pin!(self.has_applied_all_logins().fuse());
+        let mut is_current = false;
         loop {
             let credentials = Credentials::Token(token);
             // Tokens normally contain the index before their login, but not those of old releases.
@@ -181,12 +189,25 @@ impl Member {
                 Identity::Known(info) => return Ok(info),
                 // The index comes from the client and is untrusted, so poll instead of registering
                 // a waiter.
-                Identity::AfterIndex(_) if self.runtime.now() >= deadline => {
+                Identity::AfterIndex(_) if is_current || self.runtime.now() >= deadline => {
                     return Err(Error::InvalidAuthToken);
                 }
                 Identity::AfterIndex(_) if self.is_stopping() => return Err(Error::Stopped),
-                Identity::AfterIndex(_) => self.runtime.sleep(TOKEN_POLL_INTERVAL).await,
+                Identity::AfterIndex(_) => {
+                    let outcome = self.runtime.timeout(TOKEN_POLL_INTERVAL, &mut read).await;
+                    is_current = outcome == Some(true);
+                }
             }
+        }
+    }
+
+    /// Waits for a linearizable read, and returns whether it has succeeded. It never writes to the log,
+    /// because any client can send a token.
+    async fn has_applied_all_logins(&self) -> bool {
+        match self.log.begin_read() {
+            Ok(Read::Current) => true,
+            Ok(Read::After(wait)) => wait.await.is_ok(),
+            Ok(Read::NeedsProposal) | Err(_) => false,
         }
     }
 

@@ -106,6 +106,20 @@ async fn use_token_then_idle(server: Server, used: &str) {
     assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
 }
 
+/// After a restore, clients have such tokens. They log in again only if they get the error before their deadline.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_from_a_lost_login_is_rejected_before_the_request_timeout() {
+    // The request timeout is then 105 s, which is longer than the test waits.
+    let args = ["--election-timeout=50000", "--bcrypt-cost=4"];
+    let server = start(&own::etcd(), &args.map(str::to_owned));
+    let mut old = enable_auth(&server)
+        .await
+        .with(Credentials::token("lost.1000000"));
+    let response = tokio::time::timeout(wait::TIMEOUT, old.get("k", 0)).await;
+    let end = outcome(response.unwrap());
+    assert_eq!(end, "Unauthenticated: etcdserver: invalid auth token");
+}
+
 /// Servers that share a signing key accept each other's tokens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jwts_are_accepted_by_the_other_implementation() {
