@@ -1,6 +1,7 @@
 //! What a continuous backup offers to a recovery.
 
 use backend::{Bucket, Position, Source as _};
+use backup::read::Buckets;
 use backup::{History, Id, Manifest, Span, Target};
 use go_compat::Hex;
 use membership::{Member, Version};
@@ -28,6 +29,9 @@ pub struct BackupEnd {
     pub members: Vec<Member>,
     /// The removed IDs at that moment, if they can be read.
     pub removed: Vec<u64>,
+    /// The members of the newer histories that descend from this one, as far as they can be read. An
+    /// earlier recovery from the same files has added them.
+    pub later_members: Vec<Member>,
     /// The cluster version at that moment, if it can be read.
     pub cluster_version: Option<Version>,
     /// The authentication and the alarms at that moment.
@@ -96,6 +100,7 @@ impl BackupEnd {
             last_revision: line.names().last().unwrap_or(&ends(history).1).revision,
             members: Vec::new(),
             removed: Vec::new(),
+            later_members: Vec::new(),
             cluster_version: None,
             restrictions: Restrictions::default(),
             problem: None,
@@ -110,6 +115,7 @@ impl BackupEnd {
             interrupt.check()?;
             found.problem = Some(error.to_string());
         }
+        found.read_later_members(interrupt)?;
         Ok(found)
     }
 
@@ -140,20 +146,26 @@ impl BackupEnd {
         self.manifest.encrypted && self.source.identities.is_empty()
     }
 
-    fn read_cluster(&mut self, backups: &mut Backups<'_>, at: usize) -> Result<(), Error> {
-        let mut moment = backups.moment(at, self.target)?;
-        let buckets = loop {
-            let read = backups.track("reading members", 0, |progress| {
-                backups.reader.buckets(&moment, progress)
-            });
-            match read {
-                Ok(buckets) => break buckets,
-                Err(error) => moment = backups.avoid(at, self.target, error)?,
+    /// A history that cannot be read must not prevent the recovery from the chosen one.
+    fn read_later_members(&mut self, interrupt: &Interrupt) -> Result<(), Error> {
+        for newer in self.newer.iter().filter(|it| it.is_descendant) {
+            let history = newer.history.id;
+            let mut source = self.source.clone();
+            source.history = history.to_string();
+            match last_members(&source, interrupt) {
+                Ok(members) => self.later_members.extend(members),
+                Err(error) => {
+                    interrupt.check()?;
+                    tracing::warn!(%history, %error, "failed to read the members of a newer history");
+                }
             }
-        };
-        let mut add = |_: &[u8], json: &[u8]| self.members.extend(Member::from_json(json));
-        let listed = buckets.for_each(Bucket::Members, &mut add);
-        listed.map_err(|error| Error::Other(error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    fn read_cluster(&mut self, backups: &mut Backups<'_>, at: usize) -> Result<(), Error> {
+        let buckets = read_buckets(backups, at, self.target)?;
+        self.members = members_in(&buckets)?;
         let removed = buckets.pairs(Bucket::MembersRemoved).into_keys();
         let removed = removed.filter_map(|id| Hex::parse(str::from_utf8(id).ok()?));
         self.removed = removed.collect();
@@ -165,6 +177,34 @@ impl BackupEnd {
         self.cluster_version = version.and_then(|text| String::from_utf8_lossy(&text).parse().ok());
         Ok(())
     }
+}
+
+/// Returns the members at the end of the history that `source` selects.
+fn last_members(source: &Source, interrupt: &Interrupt) -> Result<Vec<Member>, Error> {
+    let mut backups = Backups::open(source, interrupt)?;
+    let at = backups.select(&[Target::Latest])?;
+    members_in(&read_buckets(&mut backups, at, Target::Latest)?)
+}
+
+fn read_buckets(backups: &mut Backups<'_>, at: usize, target: Target) -> Result<Buckets, Error> {
+    let mut moment = backups.moment(at, target)?;
+    loop {
+        let read = backups.track("reading members", 0, |progress| {
+            backups.reader.buckets(&moment, progress)
+        });
+        match read {
+            Ok(buckets) => return Ok(buckets),
+            Err(error) => moment = backups.avoid(at, target, error)?,
+        }
+    }
+}
+
+fn members_in(buckets: &Buckets) -> Result<Vec<Member>, Error> {
+    let mut members = Vec::new();
+    let mut add = |_: &[u8], json: &[u8]| members.extend(Member::from_json(json));
+    let listed = buckets.for_each(Bucket::Members, &mut add);
+    listed.map_err(|error| Error::Other(error.to_string()))?;
+    Ok(members)
 }
 
 /// Keeps only the histories that the directories name as their `own`, if they name any.

@@ -135,7 +135,8 @@ impl Recovery {
             removed.extend(it.members.removed());
         }
         if let Some(backup) = &self.backup {
-            named.extend(backup.members.iter().map(|it| (it.id, it.clone())));
+            let backed_up = backup.later_members.iter().chain(&backup.members);
+            named.extend(backed_up.map(|it| (it.id, it.clone())));
             removed.extend(&backup.removed);
         }
         named.retain(|id, _| *id != 0 && !removed.contains(id));

@@ -19,6 +19,9 @@ impl Core {
         if message.from != self.config.id && self.forced_out.contains(&message.from) {
             return Ok(());
         }
+        if self.is_from_outdated_stranger(&message) {
+            return Ok(());
+        }
         if Some(message.from) == self.unreachable_leader {
             self.unreachable_leader = None;
         }
@@ -83,6 +86,21 @@ impl Core {
         }
         self.step_raft(message);
         Ok(())
+    }
+
+    /// Returns whether the sender is no member, and its term precedes a committed entry.
+    ///
+    /// It may belong to the cluster from before a recovery, which could not name it. Raft would respond with the
+    /// current term, and a quorum of such members would then elect a leader above it. No current leader or
+    /// viable candidate has such a term, so the message is not needed.
+    fn is_from_outdated_stranger(&self, message: &eraftpb::Message) -> bool {
+        let raft = &self.node.raft;
+        let is_older = (1..raft.term).contains(&message.term);
+        if !is_older || raft.prs().get(message.from).is_some() {
+            return false;
+        }
+        let committed_term = raft.raft_log.term(raft.raft_log.committed);
+        committed_term.is_ok_and(|term| message.term < term)
     }
 
     pub(super) fn step_raft(&mut self, message: eraftpb::Message) {

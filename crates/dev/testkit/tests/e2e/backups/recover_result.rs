@@ -278,3 +278,53 @@ fn the_printed_flags_restore_equal_members_with_a_new_term() {
         last = new;
     }
 }
+
+/// Recovers the only copy twice. Returns the cluster after the second attempt, with the stopped members
+/// that had joined the first one.
+async fn recover_twice(backup: &Backup, backup_flag: &str) -> Cluster {
+    let flags = backup.flags();
+    let mut cluster = Cluster::start(&[own::etcd()], &flags.each_ref().map(String::as_str));
+    put(&cluster.servers[0], "k", "v");
+    back_up(&cluster.servers[0], &[]);
+    lose_quorum(&mut cluster.servers[0]);
+    let dir = cluster.servers[0].data_dir().to_owned();
+    let args = [text(&dir), backup_flag, "--apply"];
+    let report = plan(backup, &args);
+    cluster.servers[0].restart().unwrap();
+    for _ in 0..2 {
+        cluster.join(0, &own::etcd(), false).await;
+    }
+    put(&cluster.servers[0], "k", "first attempt");
+    back_up(&cluster.servers[0], &[]);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    operator_shell(backup).ok(&["-c", report["undo"].as_str().unwrap()]);
+    plan(backup, &args);
+    cluster.servers[0].restart().unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_only_a_newer_history_names_stop() {
+    let backup = Backup::directory();
+    let mut cluster = recover_twice(&backup, &format!("--backup={}", backup.url)).await;
+    let joiner = &mut cluster.servers[1];
+    joiner.respawn();
+    joiner.wait_exit(wait::TIMEOUT).unwrap();
+    assert!(joiner.log().contains("permanently removed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_no_copy_names_never_learn_the_new_term() {
+    let backup = Backup::directory();
+    let mut cluster = recover_twice(&backup, "--backup=none").await;
+    let [.., term] = put(&cluster.servers[0], "k", "second attempt");
+    cluster.servers[1..].iter_mut().for_each(Server::respawn);
+    // They elect a leader of their own, whose messages reach the recovered member too.
+    for server in &mut cluster.servers[1..] {
+        server.wait_ready().unwrap();
+    }
+    let [.., old_term] = put(&cluster.servers[1], "k", "old side");
+    assert!(old_term < term);
+    assert_eq!(put(&cluster.servers[0], "other", "v")[2], term);
+    assert_eq!(value(&cluster.servers[0], "k"), "second attempt");
+}
