@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+    DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchResponse,
 };
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
@@ -179,7 +179,7 @@ impl Mirror {
             0 => Box::pin(self.copy()).await?,
             _ => self.watch_after(revision).await?,
         };
-        while let Some(response) = watch.next().await.map_err(Failure::error)? {
+        while let Some(response) = self.next_changes(&mut watch).await? {
             // Changes of one source revision share a destination transaction, up to `max_txn_ops`.
             let revision_of = |event: &Event| event.kv.as_ref().map(api::RawKv::mod_revision);
             for revision_events in response
@@ -192,6 +192,16 @@ impl Mirror {
             }
         }
         Ok(())
+    }
+
+    /// Waits for the source, and meanwhile repairs the destination.
+    async fn next_changes(&mut self, watch: &mut Watch) -> Result<Option<WatchResponse>, Failure> {
+        loop {
+            tokio::select! {
+                response = watch.next() => return response.map_err(Failure::error),
+                () = self.destination.repair_is_due() => self.destination.repair().await?,
+            }
+        }
     }
 
     async fn watch_after(&self, revision: i64) -> Result<Watch, Failure> {

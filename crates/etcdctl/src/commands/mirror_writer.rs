@@ -9,7 +9,7 @@
 //! goes on, so that the attempt can never succeed.
 //!
 //! The first write has no anchor, and a user who may not read cannot compare at all. If such a write
-//! is abandoned, the mirror stops at the first change that it could undo.
+//! is abandoned, the mirror goes on, and for a while repeats the later changes that it could undo.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,9 @@ use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, ResponseHeader, Txn
 use bytes::Bytes;
 use cli::Failure;
 use client::{Client, Code, Config, Error, Event, Observer, Txn, key};
+use tokio::time::Instant;
 
+use super::mirror_doubts::{Doubts, Risk, is_put};
 use crate::connect;
 
 /// Number of keys that are remembered to succeed the anchor when that is deleted.
@@ -31,8 +33,7 @@ pub(super) struct Writer {
     attempts: Arc<Attempts>,
     /// Some existing keys that the mirror has written, with their revisions. The first is the anchor.
     anchors: BTreeMap<Bytes, i64>,
-    /// The keys that an abandoned attempt may still change.
-    doubtful: BTreeMap<Bytes, Doubt>,
+    doubts: Doubts,
     /// Comparisons need read permission, which a mirror's user may lack.
     can_compare: bool,
 }
@@ -44,13 +45,6 @@ enum Guard {
     /// No written key has changed after this revision.
     Unchanged(i64),
     None,
-}
-
-/// When an abandoned attempt can still change a key.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Doubt {
-    OnceDeleted,
-    Always,
 }
 
 /// Notices the attempts whose outcome is unknown, which the client retries by itself.
@@ -88,24 +82,33 @@ impl Writer {
             client: connect::client(config).await?.with_leader().idempotent(),
             attempts,
             anchors: BTreeMap::new(),
-            doubtful: BTreeMap::new(),
+            doubts: Doubts::default(),
             can_compare: true,
         })
     }
 
     /// Applies puts and deletes atomically.
     pub(super) async fn write(&mut self, changes: &[Request]) -> Result<(), Failure> {
-        for (name, is_put) in keys(changes) {
-            let doubt = self.doubtful.get(name);
-            if doubt.is_some_and(|doubt| *doubt == Doubt::Always || !is_put) {
-                return Err(Failure::error(format!(
-                    "cannot change {}: the destination has not responded to an earlier write of this key, which \
-                     could still undo the change; start make-mirror again once all its members are healthy",
-                    go_compat::quote_bytes(name)
-                )));
-            }
+        for (name, change) in keys(changes) {
+            self.doubts.note(name, change, Instant::now());
         }
         self.write_safely(changes).await.map_err(Failure::error)
+    }
+
+    /// Waits until it is time to call [`Self::repair`]. Cancel safe.
+    pub(super) async fn repair_is_due(&self) {
+        match self.doubts.next_due() {
+            Some(due) => tokio::time::sleep_until(due).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Repeats a change that an abandoned attempt may have undone.
+    pub(super) async fn repair(&mut self) -> Result<(), Failure> {
+        match self.doubts.take_due(Instant::now()) {
+            Some(change) => self.write_safely(&[change]).await.map_err(Failure::error),
+            None => Ok(()),
+        }
     }
 
     async fn write_safely(&mut self, changes: &[Request]) -> Result<(), Error> {
@@ -181,9 +184,9 @@ impl Writer {
     }
 
     fn note_written(&mut self, changes: &[Request], revision: i64) {
-        for (name, is_put) in keys(changes) {
+        for (name, change) in keys(changes) {
             self.anchors.remove(name);
-            if is_put && self.anchors.len() < MAX_ANCHORS {
+            if is_put(change) && self.anchors.len() < MAX_ANCHORS {
                 self.anchors.insert(name.clone(), revision);
             }
         }
@@ -191,14 +194,15 @@ impl Writer {
 
     /// Makes the abandoned attempts of a write fail, or else notes which keys they can change.
     async fn fence(&mut self, guard: &Guard, changes: &[Request]) -> Result<(), Error> {
-        let doubt = match guard {
+        let risk = match guard {
             Guard::Anchor(name, _) => return self.touch(name).await,
-            Guard::Unchanged(_) => Doubt::OnceDeleted,
-            Guard::None => Doubt::Always,
+            Guard::Unchanged(_) => Risk::Deletion,
+            Guard::None => Risk::AnyChange,
         };
-        for (name, _) in keys(changes).filter(|(_, is_put)| *is_put || doubt == Doubt::Always) {
-            let known = self.doubtful.entry(name.clone()).or_insert(doubt);
-            *known = doubt.max(*known);
+        for (name, change) in keys(changes) {
+            if is_put(change) || risk == Risk::AnyChange {
+                self.doubts.add(name, risk, Instant::now());
+            }
         }
         Ok(())
     }
@@ -239,11 +243,11 @@ impl Writer {
     }
 }
 
-/// Returns the changed keys, and for each whether it is put rather than deleted.
-fn keys(changes: &[Request]) -> impl Iterator<Item = (&Bytes, bool)> {
+/// Returns the changes with their keys.
+fn keys(changes: &[Request]) -> impl Iterator<Item = (&Bytes, &Request)> {
     changes.iter().filter_map(|change| match change {
-        Request::RequestPut(put) => Some((&put.key, true)),
-        Request::RequestDeleteRange(delete) => Some((&delete.key, false)),
+        Request::RequestPut(put) => Some((&put.key, change)),
+        Request::RequestDeleteRange(delete) => Some((&delete.key, change)),
         _ => None,
     })
 }

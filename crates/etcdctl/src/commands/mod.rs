@@ -19,6 +19,7 @@ mod lease;
 mod lock;
 mod make_mirror;
 mod member;
+mod mirror_doubts;
 mod mirror_writer;
 mod move_leader;
 mod put;

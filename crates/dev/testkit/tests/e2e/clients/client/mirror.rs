@@ -18,7 +18,7 @@ type Held = Arc<Mutex<Option<(Vec<u8>, OwnedWriteHalf)>>>;
 
 /// A mirror behind a proxy that acts like a member which stalls once.
 struct Rig {
-    mirror: Running,
+    _mirror: Running,
     from: Etcdctl,
     to: Etcdctl,
     held: Held,
@@ -36,7 +36,7 @@ impl Rig {
         let from = source.etcdctl(own::etcdctl());
         let args = [&["make-mirror", "--dial-timeout=60s", &proxy], flags].concat();
         Self {
-            mirror: Running::start(&from, &args),
+            _mirror: Running::start(&from, &args),
             from,
             to: destination.etcdctl(own::etcdctl()),
             held,
@@ -58,6 +58,20 @@ impl Rig {
         let (bytes, mut connection) = self.held.lock().unwrap().take().unwrap();
         connection.write_all(&bytes).await.unwrap();
         wait::until(wait::TIMEOUT, || (handled() > before).then_some(())).unwrap();
+    }
+
+    /// Delivers the write that was held back, and waits until it has changed `key`, and the mirror has
+    /// brought back the `expected` output of `get`.
+    async fn release_and_expect_repair(&self, expected: &str) {
+        let status = self.to.ok(&["get", "key", "-w", "json"]);
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        let next = status["header"]["revision"].as_i64().unwrap() + 1;
+        let mut watch = Running::start(&self.to, &["watch", "key", &format!("--rev={next}")]);
+        let (bytes, mut connection) = self.held.lock().unwrap().take().unwrap();
+        connection.write_all(&bytes).await.unwrap();
+        watch.wait_for(HELD);
+        let is_repaired = || (self.to.ok(&["get", "key"]) == expected).then_some(());
+        wait::until(wait::TIMEOUT, is_repaired).unwrap();
     }
 }
 
@@ -109,19 +123,18 @@ async fn a_late_write_does_not_recreate_a_deleted_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_mirror_stops_at_a_deletion_that_its_very_first_write_could_undo() {
-    let mut rig = Rig::start(Server::fresh(own::etcd()), &[]).await;
+async fn a_key_that_the_very_first_write_recreates_is_deleted_again() {
+    let rig = Rig::start(Server::fresh(own::etcd()), &[]).await;
     rig.put("key", HELD);
     rig.put("key", "newer");
     rig.from.ok(&["del", "key"]);
-    assert_eq!(rig.mirror.exit_code(), 1);
-    assert!(rig.mirror.err().contains("cannot change \"key\""));
-    rig.release().await;
-    assert_eq!(rig.to.ok(&["get", "key"]), "key\nnewer\n");
+    rig.put("z", "last");
+    assert_eq!(rig.to.ok(&["get", "key"]), "");
+    rig.release_and_expect_repair("").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_that_may_not_read_stops_at_a_change_that_could_be_undone() {
+async fn a_mirror_that_may_not_read_repeats_a_change_that_was_undone() {
     let destination = Server::builder(own::etcd()).arg("--bcrypt-cost=4");
     let destination = destination.start().unwrap();
     for line in [
@@ -141,8 +154,6 @@ async fn a_mirror_that_may_not_read_stops_at_a_change_that_could_be_undone() {
     rig.to.env.push(root);
     rig.put("a", "first");
     rig.put("key", HELD);
-    rig.put("other", "goes on");
-    rig.from.ok(&["put", "key", "newer"]);
-    assert_eq!(rig.mirror.exit_code(), 1);
-    assert!(rig.mirror.err().contains("cannot change \"key\""));
+    rig.put("key", "newer");
+    rig.release_and_expect_repair("key\nnewer\n").await;
 }
