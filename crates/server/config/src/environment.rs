@@ -7,7 +7,7 @@ use go_compat::quote;
 use logging::{Level, Record, redact_variable};
 
 use crate::secrets::loggable;
-use crate::{Flag, Kind, Origin, Section, Settings, table};
+use crate::{Flag, Kind, Origin, Section, Settings, protection, table};
 
 /// An error in the environment variables.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +50,14 @@ pub(crate) fn apply(
         if settings.is_set(flag.name) {
             return Err(EnvironmentError::Conflict(conflict(name)));
         }
-        if value.is_empty() {
+        if value.is_empty() && !protection::NEVER_EMPTY.contains(&flag.name) {
+            // etcd calls its own empty variables unrecognized.
+            if flag.section == Section::Own {
+                let message = "environment variable is empty, and counts as unset";
+                records
+                    .push(Record::new(Level::Warn, message).field("variable-name", name.clone()));
+                used.insert(name);
+            }
             continue;
         }
         used.insert(name.clone());

@@ -5,7 +5,10 @@ use logging::{Level, Record};
 use serde_json::{Map, Number, Value as Json};
 
 use crate::removed::Occurrence;
-use crate::{Flag, Kind, Origin, Section, Settings, Value, removed_options, table, unknown_keys};
+use crate::yaml_value::YamlValue;
+use crate::{
+    Flag, Kind, Origin, Section, Settings, Value, protection, removed_options, table, unknown_keys,
+};
 
 /// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,15 +59,6 @@ const SECTIONS: [(&[&str], &str); 7] = [
         &["discovery-config", "client", "auth"],
         "clientv3.AuthConfig",
     ),
-];
-
-/// The options that protect data, and that are off if they are empty. A key without a value is what
-/// the unset variable of a template leaves.
-const NEEDS_VALUE: [&str; 4] = [
-    table::AUDIT_LOG.name,
-    table::BACKUP_URL.name,
-    table::INITIAL_AUTH_FILE.name,
-    table::PREFIX_LIMITS_FILE.name,
 ];
 
 /// Applies a YAML or JSON configuration file. `content` is the result of reading `path`. Returns
@@ -153,7 +147,7 @@ fn normalize_own_options(
             (_, Json::Number(release)) if flag.name == table::ACT_AS_RELEASE.name => {
                 release.to_string().into()
             }
-            (_, Json::Null) if NEEDS_VALUE.contains(&flag.name) => {
+            (_, Json::Null) if protection::is_protecting(flag.name) => {
                 let problem = format!("{key} has no value; set one, or remove the key");
                 return Err(FileError::Invalid(problem));
             }
@@ -262,7 +256,8 @@ fn parse_yaml(content: &[u8], records: &mut Vec<Record>) -> Result<Json, String>
         legacy_octal_numbers: true,
         duplicate_keys: serde_saphyr::options::DuplicateKeyPolicy::LastWins,
     };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+    let parsed = serde_saphyr::from_str_with_options(text, options);
+    parsed.map(|YamlValue(json)| json).map_err(|error| {
         let text = error.to_string();
         let line = text.lines().next().unwrap_or_default();
         let line = line.strip_prefix("error: ").unwrap_or(line);
@@ -420,7 +415,16 @@ fn kind_name(json: &Json) -> String {
 
 /// Accepts integers that are written with a zero fraction or an exponent.
 fn integral(json: &Json) -> Option<f64> {
-    json.as_f64().filter(|f| f.fract() == 0.0 && f.abs() < 1e15)
+    let number = json.as_f64().or_else(|| false_octal(json.as_str()?));
+    number.filter(|f| f.fract() == 0.0 && f.abs() < 1e15)
+}
+
+/// Reads a number such as `08`, which is decimal for etcd and a string for the YAML library.
+fn false_octal(text: &str) -> Option<f64> {
+    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let is_decimal =
+        digits.bytes().all(|byte| byte.is_ascii_digit()) && digits.contains(['8', '9']);
+    (digits.starts_with('0') && is_decimal).then(|| text.parse().ok())?
 }
 
 fn unsigned(json: &Json) -> Option<u64> {

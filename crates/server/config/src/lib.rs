@@ -22,6 +22,7 @@ mod gates;
 mod help;
 mod kind;
 mod outcome;
+mod protection;
 mod removed;
 mod secrets;
 mod settings;
@@ -30,6 +31,7 @@ mod table;
 mod units;
 mod unknown_keys;
 mod validate;
+mod yaml_value;
 
 pub use architecture::check_architecture;
 pub use audit::AuditConfig;

@@ -11,7 +11,8 @@ use crate::file::FileError;
 use crate::removed::{self, Occurrence};
 use crate::validate::{ADVERTISE_MISSING, validate};
 use crate::{
-    Config, Origin, Section, Settings, Value, build, command_line, environment, file, help, table,
+    Config, Origin, Section, Settings, Value, build, command_line, environment, file, help,
+    protection, table,
 };
 
 /// The inputs from the process.
@@ -130,6 +131,7 @@ fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Co
         Some(path) => {
             let occurrences = apply_file(&path, input, &mut settings, records)?;
             add_own_options(input, Settings::defaults(), &mut settings, records)?;
+            records.extend(removed::beside_file(&[], input.variables, &settings)?);
             occurrences
         }
         None => apply_environment(input.variables, &mut settings, records)?,
@@ -140,6 +142,7 @@ fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Co
         // This origin selects the validation rules for files.
         settings.put(file, arguments.value(file).clone(), Origin::File);
     }
+    protection::check(&settings)?;
     raise_raft_timeouts(&mut settings, records);
     records.extend(removed::resolve(&occurrences, &mut settings, is_valid)?);
     let log = log_config(&settings)?;
@@ -182,6 +185,8 @@ fn configure(
         let arguments = std::mem::replace(&mut settings, Settings::defaults());
         let occurrences = apply_file(path, input, &mut settings, &mut file_warnings)?;
         add_own_options(input, arguments, &mut settings, records)?;
+        let displaced = removed::beside_file(&line.removed, input.variables, &settings);
+        file_warnings.extend(displaced.map_err(Failure::Usage)?);
         occurrences
     } else {
         let mut occurrences = apply_environment(input.variables, &mut settings, records)?;
@@ -189,6 +194,7 @@ fn configure(
         raise_raft_timeouts(&mut settings, records);
         occurrences
     };
+    protection::check(&settings)?;
     let early = records.len();
     records.append(&mut file_warnings);
     records

@@ -10,7 +10,7 @@
 mod resolve;
 mod table;
 
-pub(crate) use resolve::resolve;
+pub(crate) use resolve::{beside_file, resolve};
 
 use crate::flag::{file_path, variable_name};
 use crate::{FileKey, Kind, Origin};

@@ -5,7 +5,7 @@ use std::path::Path;
 use logging::{Level, Record};
 
 use super::table::{NO_V2_DISCOVERY, NO_V2_PROXY, REMOVED};
-use super::{Fate, Occurrence};
+use super::{Fate, Occurrence, split_variables};
 use crate::flag::variable_name;
 use crate::{Origin, Settings, Value, table};
 
@@ -27,7 +27,7 @@ pub(crate) fn resolve(
         let Some(occurrence) = of_option.rfind(|found| found.option == option) else {
             continue;
         };
-        let is_flag = occurrence.origin == Origin::CommandLine;
+        check_supported(occurrence, settings)?;
         warnings.push(match option.fate {
             Fate::Renamed(name) => {
                 let replacement = Replacement::new(name, &occurrence.text, None);
@@ -42,22 +42,64 @@ pub(crate) fn resolve(
                 let replacement = Replacement::new(name, value, None);
                 replacement.apply(occurrence, &explicit, settings, &is_valid)
             }
-            // A new member that ignored either of these two would form a cluster of its own.
-            Fate::V2Discovery if !occurrence.is_off() && !has_wal(settings) => {
-                return Err(occurrence.rejection(NO_V2_DISCOVERY));
-            }
-            Fate::V2Proxy if !occurrence.is_off() && (is_flag || !has_wal(settings)) => {
-                return Err(occurrence.rejection(NO_V2_PROXY));
-            }
             Fate::V2Discovery => ignored(occurrence, NO_V2_DISCOVERY),
             Fate::V2Proxy => ignored(occurrence, NO_V2_PROXY),
-            Fate::Unsupported(advice) if is_flag && !occurrence.is_off() => {
-                return Err(occurrence.rejection(advice));
-            }
             Fate::Ignored(reason) | Fate::Unsupported(reason) => ignored(occurrence, reason),
         });
     }
     Ok(warnings)
+}
+
+/// Checks the removed flags and variables that a file with these `settings` displaces, and returns
+/// one warning for each. The error is a usage error.
+pub(crate) fn beside_file(
+    flags: &[Occurrence],
+    variables: &[(String, String)],
+    settings: &Settings,
+) -> Result<Vec<Record>, String> {
+    // The release that such a member replaces has ignored its flags too.
+    let is_migrating = settings.is_set(table::ACT_AS_RELEASE.name) && has_wal(settings);
+    let (variables, _) = split_variables(variables);
+    let mut warnings = Vec::new();
+    for option in REMOVED {
+        for (occurrences, is_harmless) in [
+            (flags, is_migrating),
+            (&variables[..], names_cluster(settings)),
+        ] {
+            let Some(occurrence) = occurrences.iter().rfind(|found| found.option == option) else {
+                continue;
+            };
+            if !is_harmless {
+                check_supported(occurrence, settings)?;
+            }
+            warnings.push(ignored(
+                occurrence,
+                "etcd's options come only from the configuration file",
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Returns whether the settings say which cluster a new member joins.
+fn names_cluster(settings: &Settings) -> bool {
+    let mut sources = [table::INITIAL_CLUSTER, table::DISCOVERY_SRV].into_iter();
+    sources.any(|key| settings.is_set(key.name) && !settings.text(key).is_empty())
+        || !settings.texts(table::DISCOVERY_ENDPOINTS).is_empty()
+}
+
+/// Fails if the member must not start with this option.
+fn check_supported(occurrence: &Occurrence, settings: &Settings) -> Result<(), String> {
+    let is_flag = occurrence.origin == Origin::CommandLine;
+    let advice = match occurrence.option.fate {
+        _ if occurrence.is_off() => return Ok(()),
+        // A new member that ignored either of these two would form a cluster of its own.
+        Fate::V2Discovery if !has_wal(settings) => NO_V2_DISCOVERY,
+        Fate::V2Proxy if is_flag || !has_wal(settings) => NO_V2_PROXY,
+        Fate::Unsupported(advice) if is_flag => advice,
+        _ => return Ok(()),
+    };
+    Err(occurrence.rejection(advice))
 }
 
 /// The current option that stands in for a removed one.

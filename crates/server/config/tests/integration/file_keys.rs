@@ -114,8 +114,68 @@ fn a_key_that_protects_data_needs_a_value() {
     ] {
         let error = load(&format!("{key}:")).unwrap_err();
         assert!(error.starts_with(&format!("{key} has no value")), "{error}");
-        load(&format!("{key}: ''")).unwrap();
     }
+}
+
+#[test]
+fn an_empty_string_turns_off_only_backups_and_the_audit_log() {
+    for (key, is_allowed) in [
+        ("initial-auth-file", false),
+        ("prefix-limits-file", false),
+        ("audit-log", true),
+        ("backup-url", true),
+    ] {
+        let (flag, variable) = (format!("--{key}"), config::find(key).unwrap().variable());
+        let without_file = |args: &[&str], variables: &[(&str, &str)]| {
+            load_beside("", &[&["--config-file="], args].concat(), variables)
+        };
+        for (loaded, spelling) in [
+            (load_beside(&format!("{key}: ''"), &[], &[]), key),
+            (load_beside("", &[&flag, ""], &[]), &flag),
+            (load_beside("", &[], &[(&variable, "")]), &variable),
+            (without_file(&[&flag, ""], &[]), &flag),
+            (without_file(&[], &[(&variable, "")]), &variable),
+        ] {
+            assert_eq!(loaded.is_ok(), is_allowed, "{spelling}");
+            if let Err(error) = loaded {
+                assert!(
+                    error.contains(&format!("{spelling} has no value")),
+                    "{error}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn unsupported_options_are_refused_beside_a_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let load = |more: &str, args: &[&str], variables: &[(&str, &str)]| {
+        let text = format!("data-dir: {}\n{more}", dir.path().display());
+        load_beside(&text, args, variables)
+    };
+    let cluster = "initial-cluster: default=http://localhost:2380";
+    let flags = ["--discovery=http://a/b", "--proxy=on", "--enable-v2"];
+    let variables = [("ETCD_DISCOVERY", "http://a/b"), ("ETCD_PROXY", "on")];
+    for flag in flags {
+        let error = load(cluster, &[flag], &[]).unwrap_err();
+        assert!(error.contains("flag provided but not defined"), "{error}");
+    }
+    for variable in variables {
+        let error = load("", &[], &[variable]).unwrap_err();
+        assert!(error.contains(&format!("Remove {}", variable.0)), "{error}");
+    }
+    load(cluster, &["--debug", "--proxy=off"], &variables).unwrap();
+
+    let wal = dir.path().join("member/wal");
+    std::fs::create_dir_all(&wal).unwrap();
+    let _segment = tempfile::Builder::new()
+        .suffix(".wal")
+        .tempfile_in(wal)
+        .unwrap();
+    load("", &["--discovery=http://a/b"], &variables).unwrap();
+    load("", &["--enable-v2"], &[]).unwrap_err();
+    load("act-as-release: 3.5", &flags, &variables).unwrap();
 }
 
 #[test]
