@@ -30,7 +30,7 @@ impl ResponseReader {
         }
     }
 
-    /// Whether the server has ended the call as unprocessed. A starting member does so after the headers.
+    /// Whether the server has ended the call as unprocessed.
     pub(crate) const fn was_refused(&self) -> bool {
         self.was_refused
     }

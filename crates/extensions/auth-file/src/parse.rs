@@ -211,8 +211,12 @@ impl AuthFile {
 
     fn add_user(&mut self, user: &UserEntry) -> Result<(), Error> {
         self.check_name(&user.name, &self.accounts.users)?;
+        let is_empty = user
+            .password_file
+            .value()
+            .is_some_and(|file| file.value.is_empty());
         let blanks = [
-            ("password-file", user.password_file.is_blank()),
+            ("password-file", user.password_file.is_blank() || is_empty),
             ("no-password", user.no_password.is_blank()),
             ("roles", user.roles.is_blank()),
         ];

@@ -26,7 +26,7 @@ impl Credentials {
         if self.needs_certificate || self.inspector.is_auth_enabled() {
             return Err("the cluster demands credentials, and this peer connection has no verified \
                 certificate; use https peer URLs with --peer-trusted-ca-file on all members, or add \
-                this member with 'etcdctl member add'"
+                this member with 'etcdctl member add', after 'etcdctl member remove' if it has lost its data"
                 .to_owned());
         }
         // It may be about to enable authentication.

@@ -25,6 +25,7 @@ const BAD_USERS: &[(&str, &str)] = &[
     ("{name: b, password-file: zeroed}", "zero bytes"),
     ("{name: b, password-file: torn}", "zero bytes"),
     ("{name: b, password-file: }", "password-file has no value"),
+    ("{name: b, password-file: ''}", "password-file has no value"),
     ("{name: b, no-password: }", "no-password has no value"),
     (
         "{name: b, no-password: true, roles: }",
