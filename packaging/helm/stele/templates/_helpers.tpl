@@ -128,16 +128,24 @@ and rejects the chart's. A release that has run with them there has an exemption
 {{ include "stele.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* The flags of the installed members, as a JSON list. While the volumes grow, only the pods exist. */}}
-{{- define "stele.installedFlags" -}}
+{{/*
+The flags of the installed members and the Secret of their client port, as JSON. While the volumes grow, only the pods
+exist.
+*/}}
+{{- define "stele.installed" -}}
 {{- $name := include "stele.name" . -}}
 {{- $pod := ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template -}}
 {{- $pod = $pod | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) -}}
-{{- $flags := list -}}
+{{- $installed := dict "flags" list -}}
 {{- range ($pod.spec).containers -}}
-{{- $flags = concat $flags (.args | default list) -}}
+{{- $_ := set $installed "flags" (concat $installed.flags (.args | default list)) -}}
 {{- end -}}
-{{- toJson $flags -}}
+{{- range ($pod.spec).volumes -}}
+{{- if eq .name "server-tls" -}}
+{{- $_ := set $installed "secretName" (.secret).secretName -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $installed -}}
 {{- end -}}
 
 {{/*
@@ -150,17 +158,24 @@ certificates unless it has users.
 {{- $isEnabled := true -}}
 {{- if kindIs "bool" $tls.enabled -}}
 {{- $isEnabled = $tls.enabled -}}
-{{- else if not (or $tls.secretName $tls.issuerRef) -}}
-{{- $installed := include "stele.installedFlags" . | fromJsonArray -}}
+{{- else -}}
+{{- $installed := include "stele.installed" . | fromJson -}}
 {{- $peer := .Values.tls.peer -}}
-{{- if $installed -}}
-{{- $isEnabled = has "--cert-file=/etc/etcd/server/tls.crt" $installed -}}
-{{- if and $tls.clientCertAuth $isEnabled (not (has "--client-cert-auth" $installed)) -}}
+{{- $generated := print (include "stele.name" .) "-server" -}}
+{{- $hasGeneratedCa := not (empty (lookup "v1" "Secret" .Release.Namespace (print $generated "-ca"))) -}}
+{{- /* An upgrade without --reuse-values loses the values that it does not repeat. */ -}}
+{{- if and (has "--initial-auth-file=/etc/etcd/auth/auth.yaml" $installed.flags) (not (.Values.auth).secretName) -}}
+{{- fail (print "the running members have an auth file; keep auth.secretName, or " $choose) -}}
+{{- else if and $installed.secretName $tls.clientCertAuth (not (has "--client-cert-auth" $installed.flags)) -}}
 {{- fail (print "the running members accept clients without a certificate; keep tls.client.clientCertAuth=false, or " $choose) -}}
-{{- end -}}
+{{- else if or $tls.secretName $tls.issuerRef -}}
+{{- else if and $installed.secretName (not (and $hasGeneratedCa (eq $installed.secretName $generated))) -}}
+{{- fail (printf "a generated CA would replace that of the Secret %s; keep tls.client.secretName or tls.client.issuerRef, or %s" $installed.secretName $choose) -}}
+{{- else if $installed.flags -}}
+{{- $isEnabled = not (empty $installed.secretName) -}}
 {{- else if (.Values.auth).secretName -}}
 {{- /* An uninstalled release leaves its generated certificates, and its clients use them. */ -}}
-{{- $isEnabled = not (empty (lookup "v1" "Secret" .Release.Namespace (print (include "stele.name" .) "-server-ca"))) -}}
+{{- $isEnabled = $hasGeneratedCa -}}
 {{- else if or .Release.IsUpgrade (not $peer.enabled) $peer.secretName $peer.issuerRef -}}
 {{- /*
 `helm template` and Argo CD take every release for a new one. They cannot upgrade one with generated peer certificates,

@@ -26,6 +26,12 @@
 {{- fail "backup.interval must be at least 10ms" }}
 {{- end }}
 {{- include "stele.checkDuration" (list "backup.retention" .Values.backup.retention) }}
+{{- $extras := toJson (list .Values.extraArgs .Values.extraEnv) }}
+{{- $hasRecipients := or .Values.backup.encryptionRecipients (regexMatch "(?i)backup.encryption.recipient" $extras) }}
+{{- /* `helm template` and Argo CD take a running release for a new one. Only they get nothing at all from a lookup. */}}
+{{- if and .Release.IsInstall (not $hasRecipients) (lookup "v1" "Service" .Release.Namespace "") }}
+{{- fail "backup.url needs backup.encryptionRecipients; set it to age public keys, or to [none] for plaintext" }}
+{{- end }}
 {{- end }}
 {{- $shutdownDelay := include "stele.shutdownDelay" . | int }}
 {{- $secrets := list }}

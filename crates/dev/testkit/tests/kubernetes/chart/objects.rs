@@ -120,6 +120,7 @@ fn api_server_accepts_installations_and_upgrades() {
     generated_certificates_survive(&namespace);
     peer_urls_cannot_change(&namespace);
     upgrade_switches_the_client_port_only_on_request(&namespace);
+    only_a_new_release_needs_backup_recipients(&namespace);
     smallest_release_has_no_certificates(&namespace);
     every_value_takes_effect(&namespace);
     test_pods_run_like_members_but_are_not_selected(&namespace);
@@ -188,6 +189,28 @@ fn upgrade_switches_the_client_port_only_on_request(namespace: &Namespace) {
     assert!(!is_closed_after(client(anonymous)));
     let error = namespace.apply("port", &json!({})).err();
     assert!(error.contains("without a certificate"), "{error}");
+
+    let own_secret = client(json!({"enabled": true, "secretName": "own"}));
+    let users = json!({"auth": {"secretName": "users"}, "tls": {"client": {"enabled": false}}});
+    for (values, lost) in [
+        (own_secret, "keep tls.client.secretName"),
+        (users, "keep auth.secretName"),
+    ] {
+        namespace.apply("port", &values).ok();
+        let error = namespace.apply("port", &json!({})).err();
+        assert!(error.contains(lost), "{error}");
+    }
+}
+
+fn only_a_new_release_needs_backup_recipients(namespace: &Namespace) {
+    let values = json!({"tls": without_tls(), "backup": {"url": "s3://b"}});
+    let error = namespace.apply("keys", &values).err();
+    assert!(
+        error.contains("needs backup.encryptionRecipients"),
+        "{error}"
+    );
+    namespace.apply("keys", &json!({"tls": without_tls()})).ok();
+    namespace.apply("keys", &values).ok();
 }
 
 fn smallest_release_has_no_certificates(namespace: &Namespace) {
@@ -216,7 +239,9 @@ fn every_value_takes_effect(namespace: &Namespace) {
             "peer": {"issuerRef": {"name": "peers", "kind": "ClusterIssuer"}},
             "client": {"enabled": true, "secretName": "own-tls", "clientCertAuth": false},
         },
-        "backup": {"url": "file:///backups", "claimName": "shared-claim", "retention": 0},
+        "backup": {
+            "url": "file:///backups", "claimName": "shared-claim", "retention": 0, "encryptionRecipients": ["none"],
+        },
         "compaction": {"mode": "revision", "retention": 1000000},
         "autoDefrag": false,
         "auditLog": {"enabled": true, "reads": true, "excludeUsers": ["a", "b"]},

@@ -104,6 +104,7 @@ fn mistakes_in_values_are_rejected() {
         ("replicas=0", "/replicas"),
         ("image.digest=latest", "/image/digest"),
         ("tls.client.enable=true", "'enable'"),
+        ("tls.client.clientCertAuth=null", "clientCertAuth"),
         ("tls.client.secretName=mine", "also set enabled"),
         (
             "tls.peer.secretName=a,tls.peer.issuerRef.name=b",
