@@ -128,7 +128,7 @@ impl Restore {
         if let Some(history) = filled.backup_history {
             stage.set_backup_parent(history);
         } else {
-            let marker = provenance::marker(fs, &self.snapshot, &stage.staged().db());
+            let marker = provenance::marker(fs, &stage.staged().db());
             stage.set_backup_parent(marker);
         }
         let position = WalSnapshot {

@@ -3,28 +3,22 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use backend::{Bucket, Source as _, SourceError};
+use backup::Id;
 use backup::write::MarkerContent;
-use backup::{Id, Time};
 use disk::Fs;
 
 use crate::files::Database;
 
-/// Returns the `backup-history` marker for `copy`, an unchanged copy of the file `snapshot`.
-pub(super) fn marker(fs: &Arc<dyn Fs>, snapshot: &Path, copy: &Path) -> MarkerContent {
-    let modified = std::fs::metadata(snapshot).and_then(|file| file.modified());
-    let modified = modified
-        .ok()
-        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+/// Returns the `backup-history` marker for `copy`, an unchanged copy of a snapshot file.
+pub(super) fn marker(fs: &Arc<dyn Fs>, copy: &Path) -> MarkerContent {
     // The restore replaces these records, so their damage must not fail it.
     let database = Database::open(fs.clone(), copy, None).ok();
     let members = database.and_then(|database| member_ids(&database).ok());
     MarkerContent {
         marker: None,
         former_members: members.unwrap_or_default(),
-        unsaved_since: modified.map(Time::from_unix),
         url: None,
     }
 }

@@ -10,8 +10,6 @@ pub(super) struct Age {
     saved_at: Option<Duration>,
     /// The age of the backup when the member started. Its clock cannot express that moment.
     at_start: Option<Duration>,
-    /// How long the cluster had lacked any known backup when the member started.
-    unsaved_at_start: Duration,
 }
 
 impl Age {
@@ -25,25 +23,16 @@ impl Age {
         }
     }
 
-    /// Records that no backup had been known for `wait` at the time `at`.
-    pub fn note_unsaved(&mut self, at: Duration, wait: Duration) {
-        self.unsaved_at_start = self.unsaved_at_start.max(wait.saturating_sub(at));
-    }
-
     /// Returns the age of the newest backup that the member knows of.
     pub fn known(&self, now: Duration) -> Option<Duration> {
         let since_start = self.saved_at.map(|at| now.saturating_sub(at));
         since_start.or(self.at_start.map(|age| age.saturating_add(now)))
     }
 
-    /// Returns for how long no backup has been known, if none is.
-    pub fn unsaved(&self, now: Duration) -> Option<Duration> {
-        self.known(now).is_none().then(|| self.reported(now))
-    }
-
-    /// Returns whichever of the two applies.
-    pub fn reported(&self, now: Duration) -> Duration {
-        let unsaved = self.unsaved_at_start.saturating_add(now);
-        self.known(now).unwrap_or(unsaved)
+    /// Returns the value of the metric. If no backup is known, it is infinite: any number could be
+    /// lower than what the cluster reported before this member was wiped, restored or upgraded.
+    pub fn seconds(&self, now: Duration) -> f64 {
+        let known = self.known(now);
+        known.map_or(f64::INFINITY, |age| age.as_secs_f64())
     }
 }

@@ -216,7 +216,7 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
         .reports
         .iter()
         .find(|r| r.is_writer && r.lineage == lineage);
-    learn_age(&mut shared, poll, started, member.now());
+    learn_age(&mut shared, poll, started);
     let other_writer = writer.filter(|_| !is_writer);
     let saved = other_writer.and_then(|writer| writer.status.progress.head);
     shared.status.is_empty &= saved.is_none();
@@ -231,17 +231,14 @@ fn decide(backups: &Backups, poll: &Poll, is_current: bool, started: Duration) -
     is_settled && is_current
 }
 
-/// Adopts the age of the backups from a poll that took from `started` to `ended`. Any peer counts,
-/// because the writer may have restarted while the store is down.
-fn learn_age(shared: &mut Shared, poll: &Poll, started: Duration, ended: Duration) {
+/// Adopts the age of the backups from a poll that began at `started`. Any peer counts, because the
+/// writer may have restarted while the store is down.
+fn learn_age(shared: &mut Shared, poll: &Poll, started: Duration) {
     let lineage = shared.lineage;
     for Report { status, .. } in poll.reports.iter().filter(|r| r.lineage == lineage) {
-        // The times are chosen so that the poll's duration cannot add up from member to member.
+        // With a later time, the poll's duration would add up from member to member.
         if let Some(age) = status.age_micros {
             shared.age.note(started, Duration::from_micros(age));
-        }
-        if let Some(wait) = status.unsaved_micros {
-            shared.age.note_unsaved(ended, Duration::from_micros(wait));
         }
     }
 }

@@ -23,13 +23,18 @@ impl Shared {
         self.yielded.or(is_outranked.then_some(ENCRYPTED))
     }
 
+    /// Returns for how long no backup has completed, at least.
+    fn time_without_backup(&self, now: Duration) -> Duration {
+        self.age.known(now).unwrap_or(now)
+    }
+
     /// Returns whether the backup is older than it may be, whatever the reason.
     fn is_overdue(&self, settings: &Settings, now: Duration) -> bool {
         let interval = self
             .age
             .known(now)
             .map_or(Duration::ZERO, |_| settings.interval);
-        self.age.reported(now) > interval.saturating_add(settings.grace)
+        self.time_without_backup(now) > interval.saturating_add(settings.grace)
     }
 
     /// Returns what is wrong with this member's settings.
@@ -51,7 +56,8 @@ impl Shared {
             return self.status.error.clone();
         }
         if !has_yielded && self.is_overdue(settings, now) {
-            let age = GoDuration(Duration::from_secs(self.age.reported(now).as_secs()));
+            let seconds = self.time_without_backup(now).as_secs();
+            let age = GoDuration(Duration::from_secs(seconds));
             return format!("the backup is overdue: none has completed for {age}");
         }
         if !has_yielded && let Some(peer) = member.differing_peers().first() {
@@ -103,7 +109,7 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
             let has_error = !shared.status.error.is_empty() || shared.copy_error.is_some();
             let is_failing = shared.is_writer && has_error;
             (
-                shared.age.reported(now),
+                shared.time_without_backup(now),
                 is_overdue,
                 shared.objection(settings),
                 is_failing,
@@ -120,7 +126,7 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
         }
         was_overdue = is_overdue;
         last_objection = objection;
-        metrics.age.set(age.as_secs_f64());
+        metrics.age.set(backups.shared().age.seconds(now));
         metrics.overdue.set(is_overdue.into());
         metrics.failing.set(is_failing.into());
         metrics.unencrypted.set(objection.is_some().into());

@@ -340,7 +340,6 @@ impl Backups {
             clock: self.journal.clocks().aligned_reading(),
             status: Status {
                 age_micros: shared.age.known(now).map(micros),
-                unsaved_micros: shared.age.unsaved(now).map(micros),
                 error: shared.problem(&self.settings, member),
                 ..shared.status.clone()
             },
@@ -393,8 +392,8 @@ fn start(backups: &Arc<Backups>) {
     );
     health::warn_of_settings(&backups.settings);
     marker::load(backups);
-    let age = backups.shared().age.reported(member.now());
-    member.metrics.backup.age.set(age.as_secs_f64());
+    let age = backups.shared().age.seconds(member.now());
+    member.metrics.backup.age.set(age);
     // Replaying the log can already pin a view, which needs a first reading of the free space.
     write::limit_pins(backups);
     member.spawn(coordinate::run(Arc::clone(backups)));

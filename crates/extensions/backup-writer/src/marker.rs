@@ -22,9 +22,6 @@ pub(super) fn load(backups: &Backups) {
     let wall = backups.wall_time();
     let mut shared = backups.shared();
     shared.former_members = content.former_members;
-    if let Some(since) = content.unsaved_since {
-        shared.age.note_unsaved(now, wall.since(since));
-    }
     let Some(marker) = content.marker else { return };
     if let Some(saved_at) = marker.saved_at {
         shared.age.note(now, wall.since(saved_at));
@@ -65,7 +62,6 @@ impl Backups {
         let content = MarkerContent {
             marker: Some(marker),
             former_members: shared.former_members.clone(),
-            unsaved_since: shared.age.unsaved(now).map(time),
             url: Some(shared.status.url.clone()),
         };
         let is_current = |written| is_close(written, &content, tolerance);
@@ -78,7 +74,7 @@ impl Backups {
 fn is_close(one: &MarkerContent, other: &MarkerContent, tolerance: Duration) -> bool {
     let [one_time, other_time] = [one, other].map(|content| {
         let saved_at = content.marker.and_then(|marker| marker.saved_at);
-        saved_at.or(content.unsaved_since).unwrap_or_default()
+        saved_at.unwrap_or_default()
     });
     let [one, other] = [one, other].map(|content| {
         let facts = |it: Marker| (it.lineage, it.stored, it.is_encrypted);

@@ -55,7 +55,7 @@ impl BackupMetrics {
             writer: gauge("writer", "Whether this member writes the backups. 1 if it does, 0 otherwise."),
             age: factory.float_gauge(
                 "stele_backup_age_seconds",
-                "Seconds since the newest moment that is known to be restorable, or since the start if there is none.",
+                "Seconds since the newest moment that is known to be restorable, or infinity if the member knows of none.",
             ),
             revision: gauge("revision", "The newest revision that is known to be restorable."),
             failures: counter("failures_total", "Failed attempts of this member to write a backup."),

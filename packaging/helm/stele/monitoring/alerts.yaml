@@ -158,13 +158,9 @@ groups:
           summary: "A TLS file of the {{ $labels.port }} port of {{ $labels.instance }} expires within 14 days."
           runbook_url: docs/recovering/alerts.md#etcdcertificateexpiring
       - alert: EtcdBackupStale
-        # A member that knows of no backup reports the time since its start. Members that started in the last
-        # 600 s, twice the threshold, therefore count only if there are no others.
+        # A member that knows of no backup reports infinity, so a new cluster has five minutes for its first one.
         expr: >-
-          (min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1
-          unless time() - process_start_time_seconds{job=~".+"} < 600)
-          or min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1))
-          > 300
+          min by (namespace, job) (stele_backup_age_seconds{job=~".+"} and stele_backup_enabled{job=~".+"} == 1) > 300
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -69,8 +69,6 @@ pub struct Status {
     pub is_empty: bool,
     /// Microseconds since the newest moment that is known to be restorable.
     pub age_micros: Option<u64>,
-    /// If there is no such moment: for how many microseconds the cluster has lacked a backup.
-    pub unsaved_micros: Option<u64>,
     /// The number of failed steps.
     pub failures: u64,
     /// What is wrong with the backups, such as the error of the last step; empty if nothing is.

@@ -62,9 +62,6 @@ pub struct MarkerContent {
     /// removed ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_members: Vec<Id>,
-    /// The time from which the age counts while no backup is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unsaved_since: Option<Time>,
     /// The member's `--backup-url`, for a recovery. Releases up to 0.1.2 do not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,

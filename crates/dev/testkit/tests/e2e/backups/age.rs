@@ -4,7 +4,7 @@ use std::fs;
 
 use testkit::{Cluster, Server, own, scrape};
 
-use super::{Backup, IDENTITY, back_up, wait_for_metric};
+use super::{Backup, IDENTITY, back_up, ctl, wait_for_metric};
 
 const AGE: &str = "stele_backup_age_seconds";
 /// The age in seconds that a test waits for. A start usually takes less.
@@ -18,7 +18,7 @@ fn age(server: &Server) -> f64 {
 }
 
 fn wait_until_old(server: &Server) -> f64 {
-    wait_for_metric(server, AGE, |age| age >= OLD);
+    wait_for_metric(server, AGE, |age| age.is_finite() && age >= OLD);
     age(server)
 }
 
@@ -49,16 +49,24 @@ fn a_restart_of_all_members_keeps_the_age_while_the_store_is_down() {
 }
 
 #[test]
-fn a_restart_keeps_the_time_without_any_backup() {
+fn the_age_is_infinite_while_no_backup_is_known() {
     let backup = Backup::directory();
     fs::remove_dir(backup.path("backups")).unwrap();
     let mut server = backup.member().start().unwrap();
-    // The member has recorded its start by then.
-    wait_for_metric(&server, "stele_backup_failures_total", |count| count > 0.0);
-    let before = wait_until_old(&server);
+    assert_at_least(&server, f64::INFINITY);
+    fs::create_dir(backup.path("backups")).unwrap();
+    back_up(&server, &[]);
+    wait_for_metric(&server, AGE, f64::is_finite);
+
+    // A snapshot file says nothing about the backups.
+    let snapshot = backup.path("snapshot.db");
+    ctl(&server).ok(&["snapshot", "save", snapshot.to_str().unwrap()]);
     server.kill();
-    server.restart().unwrap();
-    assert_at_least(&server, before);
+    fs::rename(backup.path("backups"), backup.path("away")).unwrap();
+    let restore = ["snapshot", "restore", "snapshot.db", "--data-dir=restored"];
+    backup.etcdutl().ok(&[&restore[..], &IDENTITY].concat());
+    let restored = backup.member().data_dir(backup.path("restored"));
+    assert_at_least(&restored.start().unwrap(), f64::INFINITY);
 }
 
 #[test]

@@ -124,16 +124,14 @@ tests:
     promql_expr_test:
       - {expr: ALERTS, eval_time: 30m, exp_samples: []}
 
-  - name: a member restarts at minute 20 while the backup store is down, and the store returns at minute 36
+  - name: a member is wiped at minute 20 while the backup store is down, and the store returns at minute 36
     interval: 1m
     input_series:
       - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x40}
       - {series: 'stele_backup_enabled{job="a",instance="0"}', values: 1+0x40}
       - {series: 'stele_backup_enabled{job="a",instance="1"}', values: 1+0x40}
       - {series: 'stele_backup_age_seconds{job="a",instance="0"}', values: 0+60x35 5+0x4}
-      - {series: 'stele_backup_age_seconds{job="a",instance="1"}', values: 0+60x19 0+60x15 5+0x4}
-      - {series: 'process_start_time_seconds{job="a",instance="0"}', values: 0+0x40}
-      - {series: 'process_start_time_seconds{job="a",instance="1"}', values: 0+0x19 1200+0x20}
+      - {series: 'stele_backup_age_seconds{job="a",instance="1"}', values: 0+60x19 Inf 1260+60x14 5+0x4}
     promql_expr_test:
       - {expr: *firing, eval_time: 19m, exp_samples: &stale [{labels: '{alertname="EtcdBackupStale"}', value: 1}]}
       - {expr: *firing, eval_time: 21m, exp_samples: *stale}
@@ -146,14 +144,12 @@ tests:
     input_series:
       - {series: 'etcd_server_has_leader{job="a",instance="0"}', values: 1+0x30}
       - {series: 'stele_backup_enabled{job="a",instance="0"}', values: 1+0x30}
-      - {series: 'stele_backup_age_seconds{job="a",instance="0"}', values: 0+60x30}
-      - {series: 'process_start_time_seconds{job="a",instance="0"}', values: 0+0x30}
+      - {series: 'stele_backup_age_seconds{job="a",instance="0"}', values: Inf+0x30}
       - {series: 'stele_backup_enabled{job="b",instance="0"}', values: 1+0x30}
       - {series: 'stele_backup_enabled{job="b",instance="1"}', values: 1+0x30}
-      - {series: 'stele_backup_age_seconds{job="b",instance="0"}', values: 5+0x30}
-      - {series: 'stele_backup_age_seconds{job="b",instance="1"}', values: 0+60x30}
-      - {series: 'process_start_time_seconds{job="b",instance="0"}', values: 0+0x30}
-      - {series: 'process_start_time_seconds{job="b",instance="1"}', values: 0+0x30}
+      - {series: 'stele_backup_age_seconds{job="b",instance="0"}', values: Inf+0x3 5+0x26}
+      - {series: 'stele_backup_age_seconds{job="b",instance="1"}', values: Inf+0x30}
     promql_expr_test:
-      - {expr: *jobs, eval_time: 11m, exp_samples: &only_a [{labels: '{alertname="EtcdBackupStale",job="a"}', value: 1}]}
+      - {expr: *jobs, eval_time: 4m, exp_samples: []}
+      - {expr: *jobs, eval_time: 6m, exp_samples: &only_a [{labels: '{alertname="EtcdBackupStale",job="a"}', value: 1}]}
       - {expr: *jobs, eval_time: 30m, exp_samples: *only_a}
