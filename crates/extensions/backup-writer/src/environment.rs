@@ -64,15 +64,18 @@ impl BackupEnvironment {
         }))
     }
 
-    /// Fails unless a new cluster may start with these settings. It has no backups to continue.
+    /// Fails unless a new cluster may start with these settings. It has no backups to continue, and
+    /// no clients that would suffer from an exit. This reads the key files.
     pub fn check_new_cluster(&self) -> Result<(), StartError> {
-        if self.settings.is_undecided() {
-            return Err(StartError::Fatal {
-                message: "not starting a new cluster",
-                error: UNDECIDED.to_owned(),
-            });
-        }
-        Ok(())
+        let error = match self.settings.keys() {
+            Ok(Some(_)) => return Ok(()),
+            Ok(None) => UNDECIDED.to_owned(),
+            Err(error) => format!("cannot use --backup-encryption-recipient: {error}"),
+        };
+        Err(StartError::Fatal {
+            message: "not starting a new cluster",
+            error,
+        })
     }
 }
 

@@ -92,6 +92,15 @@ impl Backup {
             .fold(builder, |builder, (name, value)| builder.env(name, value))
     }
 
+    /// Returns a member that has formed its cluster before it got these backups and `flag`.
+    fn existing_member(&self, flag: &str) -> Server {
+        let mut server = Server::builder(own::etcd()).start().unwrap();
+        self.flags().iter().for_each(|flag| server.add_arg(flag));
+        server.add_arg(flag);
+        server.restart().unwrap();
+        server
+    }
+
     /// Returns `etcdutl`, which runs in the scratch directory.
     fn etcdutl(&self) -> Etcdctl {
         Etcdctl {

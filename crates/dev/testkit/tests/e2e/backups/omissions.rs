@@ -182,7 +182,7 @@ fn the_status_tells_an_empty_store_from_an_unreadable_one() {
         ("--backup-url=file:///dev/null/backups", "unknown"),
     ] {
         let backup = Backup::directory();
-        let server = backup.member().arg(flag).start().unwrap();
+        let server = backup.existing_member(flag);
         wait_for_metric(&server, "stele_backup_failures_total", |count| count > 0.0);
         let printed = eventually(&server, &["backup", "status"]);
         for heading in ["Restorable", "Full copy"] {

@@ -76,6 +76,19 @@ fn a_new_cluster_starts_only_with_a_key_or_none() {
 }
 
 #[test]
+fn a_new_cluster_does_not_start_with_a_mistyped_key() {
+    let backup = Backup::directory();
+    let (flag, key) = RECIPIENT.split_once('=').unwrap();
+    for value in ["missing.pub", "None", &format!("none,{key}")] {
+        let mut server = backup.member().arg(format!("{flag}={value}")).spawn();
+        assert!(!server.wait_exit(wait::TIMEOUT).unwrap().success());
+        let log = server.log();
+        assert!(log.contains(&format!("cannot use {flag}")), "{log}");
+        assert!(!server.data_dir().join("member/wal").exists());
+    }
+}
+
+#[test]
 fn plain_backups_continue_only_in_the_store_that_has_them() {
     let own_store = Backup::directory();
     let foreign = Backup::directory();

@@ -31,7 +31,7 @@ fn the_server_encrypts_with_a_public_key_and_age_opens_the_files() {
     let first = generate("first.key", &[]);
     let second = generate("second.key", &["-pq"]);
     let flag = format!("--backup-encryption-recipient={}", path("recipients"));
-    let mut server = backup.member().arg(flag).start().unwrap();
+    let mut server = backup.existing_member(&flag);
     // A missing or empty key file stops the backups, not the member, and nothing is stored in the
     // clear.
     ctl(&server).ok(&["put", "secret-key", "secret-value"]);
