@@ -66,7 +66,10 @@ fn unmounted(error: &Error, history_dir: Option<&Path>) -> Error {
         || "create that directory if it is new".to_owned(),
         |dir| {
             let dir = dir.display();
-            format!("create {dir} to continue without the earlier backups")
+            format!(
+                "create {dir} to continue without the earlier backups, which requires \
+                 --backup-encryption-recipient"
+            )
         },
     );
     Error::Store(format!("{error}; mount the backup volume, or {remedy}"))

@@ -80,8 +80,12 @@ impl Gateway {
         let body = body.collect().await?.to_bytes();
         tokio::time::sleep(Duration::from_secs(self.delay.load(Ordering::SeqCst))).await;
         if self.is_busy(&format!("{} {}", head.method, head.uri)) {
-            let body = Full::from("<Error><Code>SlowDown</Code></Error>");
-            return Ok(Response::builder().status(503).body(body).unwrap());
+            let (status, code) = match head.method {
+                Method::POST => (400, "Throttling"),
+                _ => (503, "SlowDown"),
+            };
+            let body = Full::from(format!("<Error><Code>{code}</Code></Error>"));
+            return Ok(Response::builder().status(status).body(body).unwrap());
         }
         if head.method == Method::POST {
             let query = head.uri.query().unwrap().to_owned();
@@ -232,6 +236,7 @@ async fn sts_is_asked_at_its_own_endpoint_or_else_at_the_common_one() {
         let queries = std::mem::take(&mut *gateway.exchanges.lock().unwrap());
         queries.concat().contains("WebIdentityToken=identity")
     };
+    *common.slows_at.lock().unwrap() = Some("POST");
     backup.run("list", &[]).ok();
     assert!(was_asked(&common));
     let url = format!("http://127.0.0.1:{sts_port}");

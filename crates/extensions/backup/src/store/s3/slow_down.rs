@@ -43,13 +43,16 @@ impl HttpService for Patient {
 /// Returns the response, and whether it asks the client to slow down.
 async fn examine(response: HttpResponse) -> (HttpResponse, bool) {
     let status = response.status();
-    if status != StatusCode::SERVICE_UNAVAILABLE {
-        return (response, status == StatusCode::TOO_MANY_REQUESTS);
-    }
+    let code = match status {
+        // MinIO's codes are `SlowDownRead` and `SlowDownWrite`.
+        StatusCode::SERVICE_UNAVAILABLE => "<Code>SlowDown",
+        // This is the response of STS.
+        StatusCode::BAD_REQUEST => "<Code>Throttling",
+        _ => return (response, status == StatusCode::TOO_MANY_REQUESTS),
+    };
     let (head, body) = response.into_parts();
     let body = Limited::new(body, MAX_ERROR_BYTES).collect().await;
     let body = body.unwrap_or_default().to_bytes();
-    // MinIO's codes are `SlowDownRead` and `SlowDownWrite`.
-    let is_busy = String::from_utf8_lossy(&body).contains("<Code>SlowDown");
+    let is_busy = String::from_utf8_lossy(&body).contains(code);
     (HttpResponse::from_parts(head, body.into()), is_busy)
 }
