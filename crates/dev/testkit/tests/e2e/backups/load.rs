@@ -94,7 +94,7 @@ async fn in_a_directory() {
         }
         std::fs::rename(&next, &here).unwrap();
     };
-    std::fs::create_dir(&away).unwrap();
+    std::fs::rename(&here, &away).unwrap();
     set_away(false);
     restores_match_the_history(&backup, set_away).await;
 }
