@@ -4,7 +4,7 @@
 //! one that has disconnected until the server writes. Ordinary calls therefore continue if the input
 //! ends together with the request, but the client is marked as one that may have left. A client that
 //! closes later has given up. Blocking calls (locks, campaigns, watches, waits for a leader) are canceled
-//! either way.
+//! either way, and so are pipelined requests whose turn comes long after the end.
 
 use std::collections::VecDeque;
 use std::future::Future as _;
@@ -112,6 +112,8 @@ pub(super) struct HalfCloseDetector {
     is_waiting: bool,
     /// When the input of the waiting client was first found to be still open.
     open_since: Option<Instant>,
+    /// When the client was found to have closed its side.
+    ended_at: Option<Instant>,
     /// Runs once the client has closed its side.
     timeout: Option<Pin<Box<Sleep>>>,
 }
@@ -124,6 +126,7 @@ impl HalfCloseDetector {
             blocked_since: None,
             is_waiting: false,
             open_since: None,
+            ended_at: None,
             timeout: None,
         }
     }
@@ -184,6 +187,7 @@ impl HalfCloseDetector {
             {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             } else {
+                self.ended_at = Some(Instant::now());
                 self.timeout = Some(Box::pin(tokio::time::sleep(HALF_CLOSED_TIMEOUT)));
             }
         }
@@ -199,6 +203,16 @@ impl HalfCloseDetector {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
             Poll::Pending => Ok(()),
         }
+    }
+
+    /// Fails between two calls if the input ended a while ago. A pipelined write that started now could
+    /// overwrite what its client has written elsewhere since.
+    pub fn check_next_call(&self) -> io::Result<()> {
+        let is_stale = |ended: Instant| ended.elapsed() > MAX_HALF_CLOSE_DELAY;
+        if self.ended_at.is_some_and(is_stale) && !self.has_call() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        Ok(())
     }
 
     /// Reads ahead until `limit` bytes are buffered. Returns whether the input has ended.

@@ -200,7 +200,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Normalized<I> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         this.half_close.poll(&mut this.io, cx)?;
-        Pin::new(&mut this.io).poll_flush(cx)
+        ready!(Pin::new(&mut this.io).poll_flush(cx))?;
+        Poll::Ready(this.half_close.check_next_call())
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -260,6 +261,20 @@ mod tests {
         server.flush().await.unwrap();
         assert_eq!(server.read(&mut buffer).await.unwrap(), 6000);
         assert!(buffer[..6000].iter().all(|byte| *byte == b'x'));
+    }
+
+    #[tokio::test]
+    async fn no_call_follows_long_after_the_end_of_input() {
+        let activity = Arc::new(Activity::default());
+        let call = activity.call();
+        let (mut client, server) = tokio::io::duplex(1024);
+        let mut server = Normalized::new(server, b"", activity);
+        client.shutdown().await.unwrap();
+        server.flush().await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        drop(call);
+        let error = server.flush().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     }
 
     #[tokio::test]

@@ -22,6 +22,8 @@ pub(super) struct Load {
     pub padding: usize,
     /// The share of linearizable reads.
     pub read_percent: usize,
+    /// Whether each write has a key of its own.
+    pub has_distinct_keys: bool,
 }
 
 impl Load {
@@ -32,6 +34,7 @@ impl Load {
             interval: 40 * MS,
             padding: 0,
             read_percent: 0,
+            has_distinct_keys: false,
         }
     }
 
@@ -100,7 +103,11 @@ impl Meter {
         } else {
             Some(world.rng.pick(&load.members))
         };
-        let key = world.rng.below(KEY_COUNT);
+        let key = if load.has_distinct_keys {
+            KEY_COUNT + self.sent as u64
+        } else {
+            world.rng.below(KEY_COUNT)
+        };
         let reads = world.rng.chance(load.read_percent);
         match member {
             Some(member) if reads => world.send_read(member, false, 0),

@@ -23,6 +23,8 @@ impl World {
             interval: 5 * MS,
             // A follower can forward a write before it notices the break, and lose it, as in etcd.
             read_percent: if is_leader { 40 } else { 100 },
+            // An overwritten write is not proposed again after a newer one of its key.
+            has_distinct_keys: true,
             ..Load::light()
         };
         self.clients.impatient_percent = Some(0);

@@ -25,7 +25,8 @@ use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
 use crate::extension::Extension;
 use crate::log::pending::{ApplyTiming, Completion, Waiter};
-use crate::propose::{orphans, overwritten};
+use crate::propose::orphans;
+use crate::propose::overwritten::Tracker;
 use crate::snapshot::save::Snapshots;
 use crate::{Member, WakeBatch, snapshot::send as snapshot_sender};
 
@@ -61,9 +62,7 @@ pub(crate) struct Applier {
     /// The waiter of an entry that has just hit a corrupt record.
     pub postponed: Option<Waiter>,
     pub pause: Option<Pause>,
-    /// The term that is being applied, if this member has led it and no snapshot has skipped any of
-    /// its entries.
-    led_term: Option<u64>,
+    overwritten: Tracker,
     /// The last index that Raft has handed over, for the assertions.
     last_submitted: Option<u64>,
     /// Set once the member is stopping; nothing is applied after that.
@@ -90,7 +89,7 @@ impl Applier {
             v2_requests: V2Requests::new(member.corruption.replay_end),
             postponed: None,
             pause: None,
-            led_term: None,
+            overwritten: Tracker::default(),
             last_submitted: None,
             stopped: false,
             observer,
@@ -229,8 +228,7 @@ impl Applier {
             return Ok(ControlFlow::Continue(()));
         }
         self.log_snapshot("applying snapshot", snapshot);
-        // The snapshot may contain writes that are still pending here.
-        self.led_term = None;
+        self.overwritten.skip_entries();
         self.member.metrics.server.snapshot_apply_in_progress.set(1);
         // A database that is ahead of its log may already contain the snapshot.
         if self.machine.position().index < metadata.index {
@@ -351,7 +349,7 @@ impl Applier {
             conf_state: &mut self.conf_state,
             v2_requests: &mut self.v2_requests,
             postponed: &mut self.postponed,
-            led_term: &mut self.led_term,
+            overwritten: &mut self.overwritten,
             op_name: "",
             wakes,
         };
@@ -366,7 +364,7 @@ pub(crate) struct MemberHost<'a> {
     conf_state: &'a mut ConfState,
     v2_requests: &'a mut V2Requests,
     postponed: &'a mut Option<Waiter>,
-    led_term: &'a mut Option<u64>,
+    overwritten: &'a mut Tracker,
     /// Name of the request that is being applied.
     op_name: &'static str,
     wakes: &'a mut WakeBatch,
@@ -392,20 +390,15 @@ impl ApplyHost for MemberHost<'_> {
             self.member
                 .spawn(|member| orphans::fail_after_grace(member, former));
         }
-        if let Some(led) = self.led_term.take_if(|led| *led < term) {
-            self.member
-                .spawn(|member| overwritten::propose_again(member, led));
-        }
         let leads = self.member.leases.promote(term);
-        if leads {
-            *self.led_term = Some(term);
-        }
+        self.overwritten.begin_term(self.member, term, leads);
     }
 
     fn before_apply(&mut self, at: Position, request: &Request) {
         if let Op::Skipped { is_write } = request.op {
             self.v2_requests.skipped(self.member, at.index, is_write);
         }
+        self.overwritten.before_apply(&request.op);
         self.op_name = op_name(&request.op);
     }
 
@@ -477,7 +470,10 @@ impl ApplyHost for MemberHost<'_> {
         // The changes that a forcing appends have no request ID, in etcd too.
         let is_proposed = verdict.for_raft.as_ref().is_some_and(|it| it.id != 0);
         if is_proposed && let Ok(membership::Effect::RemovePeer(id)) = verdict.result {
-            self.member.extensions.notify(|it| it.member_removed(id));
+            let had_run = verdict.removed_published;
+            self.member
+                .extensions
+                .notify(|it| it.member_removed(id, had_run));
         }
         if verdict.removed_self {
             self.leave();

@@ -260,21 +260,43 @@ impl Pending {
         }
     }
 
-    /// Returns the requests of `term` whose callers still wait and whose start `is_recent`, oldest
-    /// first, for a second proposal. Their first copies must be unable to commit. Conf changes are left
-    /// out, because they were checked against the cluster of that term.
+    /// Returns whether the caller of a request that was appended or forwarded in `term` still waits.
+    pub fn has_taken_in(&self, term: u64) -> bool {
+        let is_taken = |entry: &Entry| entry.handoff.was_taken_in(term);
+        let has_taken = |shard: &Mutex<Shard>| shard.lock().requests.values().any(is_taken);
+        self.shards.iter().any(has_taken)
+    }
+
+    /// Visits the requests that were not appended or forwarded in `term`.
+    pub fn visit_outside(&self, term: u64, mut visit: impl FnMut(&Request)) {
+        for shard in &self.shards {
+            let shard = shard.lock();
+            for (_, id) in &shard.started {
+                if let Some(entry) = shard.requests.get(id)
+                    && let Proposed::Request(_, request) = &entry.proposed
+                    && !entry.handoff.was_taken_in(term)
+                {
+                    visit(request);
+                }
+            }
+        }
+    }
+
+    /// Returns the requests of `term` whose callers still wait and that `may_repeat` accepts, given their
+    /// start, oldest first, for a second proposal. Their first copies must be unable to commit. Conf
+    /// changes are left out, because they were checked against the cluster of that term.
     pub fn release_taken_in(
         &self,
         term: u64,
-        is_recent: impl Fn(Instant) -> bool,
+        may_repeat: impl Fn(Instant, &Request) -> bool,
     ) -> Vec<Proposal> {
         let mut proposals = Vec::new();
         for shard in &self.shards {
             let shard = shard.lock();
             for (started, id) in &shard.started {
-                if is_recent(*started)
-                    && let Some(entry) = shard.requests.get(id)
-                    && let Proposed::Request(data, _) = &entry.proposed
+                if let Some(entry) = shard.requests.get(id)
+                    && let Proposed::Request(data, request) = &entry.proposed
+                    && may_repeat(*started, request)
                     && entry.handoff.release(term)
                 {
                     proposals.push(Proposal {

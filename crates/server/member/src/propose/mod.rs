@@ -1,5 +1,6 @@
 //! What the member does with writes that meet a failover. The [log](crate::log) carries it out.
 
+mod footprint;
 pub(crate) mod orphans;
 pub(crate) mod overwritten;
 pub(crate) mod refusal;

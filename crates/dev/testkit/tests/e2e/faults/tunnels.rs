@@ -61,18 +61,20 @@ async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
     let before = clients(leader).revision().await.unwrap();
     stop_tunnel(&cluster, 0).await;
     let mut connection = clients(leader);
-    let [mut reader, mut writer, mut leaver] = [(); 3].map(|()| connection.clone());
+    let [mut reader, mut writer, mut leaver, mut silent] = [(); 4].map(|()| connection.clone());
     let read = tokio::spawn(async move { reader.revision().await });
     let write = tokio::spawn(async move { writer.put("awaited", "v").await });
     let abandoned = tokio::spawn(async move { leaver.put("abandoned", "v").await });
+    // To the member, this is also a client whose cancellation was lost.
+    let older = tokio::spawn(async move { silent.put("k", "older").await });
     let mut json = send_json_put(leader);
-    until(async || pending(leader) == 3).await;
+    until(async || pending(leader) == 4).await;
     // The server cannot tell this from a client that has given up.
     let mut half_closed = send_json_put(leader);
     half_closed.close_sending();
     until(async || {
         half_closed.receive(Duration::from_millis(1));
-        pending(leader) == 4 || half_closed.is_closed()
+        pending(leader) == 5 || half_closed.is_closed()
     })
     .await;
     abandoned.abort();
@@ -84,6 +86,7 @@ async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
         .await
         .unwrap();
     until(async || ![0, former].contains(&status(&cluster.servers[1]).await.leader)).await;
+    put(&mut clients(&cluster.servers[1]), "k", "newer").await;
     cluster.links().start_tunnel().await;
 
     read.await.unwrap().unwrap();
@@ -91,7 +94,9 @@ async fn deposed_leader_serves_its_reads_and_applies_its_awaited_writes_once() {
     let response = tokio::task::block_in_place(|| json.read_response(Until::End));
     assert_eq!(response.status, 200);
     put(&mut clients(leader), "last", "v").await;
-    assert_eq!(clients(leader).revision().await.unwrap(), before + 3);
+    assert_eq!(clients(leader).revision().await.unwrap(), before + 4);
+    assert_eq!(value(leader, "k").await.unwrap(), "newer");
+    older.abort();
 }
 
 /// A partition that outlasts the election timeout may also have swallowed the client's cancellation.
