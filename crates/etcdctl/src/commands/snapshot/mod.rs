@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::SnapshotResponse;
 use bytes::Bytes;
 use cli::{Command, Failure, Output, exit};
+use client::{Client, Config};
 use disk::{File, WriteBehind};
 use go_compat::GoDuration;
 use go_compat::human_bytes;
@@ -75,10 +76,9 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let patience = patience(ctl, config.dial_timeout);
     let dial_log = DialLog::new(Log::for_member(ctl.call, &ctl.symptoms), endpoint.clone());
     config.observer = dial_log.clone();
-    let mut client = connect::quiet_client(config).await?;
-    if ctl.call.flags.is_given(&COMMAND_TIMEOUT) {
-        client = client.with_deadline(Instant::now() + ctl.timeout());
-    }
+    let has_deadline = ctl.call.flags.is_given(&COMMAND_TIMEOUT);
+    let deadline = has_deadline.then(|| Instant::now() + ctl.timeout());
+    let client = log_in(config, patience, deadline, &dial_log).await?;
     let mut stop = StopSignal::new()?;
     let err = ctl.call.err.clone();
     let work = async {
@@ -104,6 +104,23 @@ async fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         ctl.print_line(format_args!("Server version {version}"))?;
     }
     Ok(())
+}
+
+/// Creates the client. Its login, if it has a user, waits for the member as the stream does.
+async fn log_in(
+    mut config: Config,
+    patience: Patience,
+    deadline: Option<Instant>,
+    dial_log: &DialLog,
+) -> Result<Client, Failure> {
+    config.dial_timeout = Duration::ZERO;
+    let login = dial_log.wait(patience, connect::quiet_client(config));
+    let Some(deadline) = deadline else {
+        return login.await.map_err(interrupted)?;
+    };
+    let login = tokio::time::timeout_at(deadline.into(), login).await;
+    let login = login.map_err(|_| interrupted(client::Error::DeadlineExceeded))?;
+    Ok(login.map_err(interrupted)??.with_deadline(deadline))
 }
 
 /// Either timeout flag replaces the default wait for the member.

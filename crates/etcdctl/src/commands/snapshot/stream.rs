@@ -61,6 +61,27 @@ impl DialLog {
         })
     }
 
+    /// Waits for a `call` that needs a connection, and describes the end of the patience.
+    pub async fn wait<T>(
+        &self,
+        patience: Patience,
+        call: impl Future<Output = T>,
+    ) -> Result<T, String> {
+        let explains = !matches!(patience, Patience::DialTimeout(_));
+        let result = tokio::select! {
+            result = timeout(patience.limit(), call) => result,
+            never = self.explain_wait(), if explains => match never {},
+        };
+        match (result, patience) {
+            (Ok(output), _) => Ok(output),
+            (Err(_), Patience::DialTimeout(limit)) => {
+                self.timed_out(limit);
+                Err(Error::DeadlineExceeded.to_string())
+            }
+            (Err(_), _) => Err(self.gave_up()),
+        }
+    }
+
     fn cause(&self) -> String {
         let cause = self.last_error.lock().clone();
         cause.unwrap_or_else(|| "the member does not respond".to_owned())
@@ -118,22 +139,9 @@ pub(super) struct Stream {
 impl Stream {
     /// Connects and sends the request.
     pub async fn open(client: &Client, patience: Patience, log: &DialLog) -> Result<Self, String> {
-        let explains = !matches!(patience, Patience::DialTimeout(_));
-        let opened = tokio::select! {
-            opened = timeout(patience.limit(), client.snapshot(SnapshotRequest {})) => opened,
-            never = log.explain_wait(), if explains => match never {},
-        };
-        match (opened, patience) {
-            (Ok(opened), _) => {
-                let chunks = opened.map_err(|error| error.to_string())?;
-                Ok(Self { chunks, patience })
-            }
-            (Err(_), Patience::DialTimeout(limit)) => {
-                log.timed_out(limit);
-                Err("context deadline exceeded".to_owned())
-            }
-            (Err(_), _) => Err(log.gave_up()),
-        }
+        let opened = log.wait(patience, client.snapshot(SnapshotRequest {}));
+        let chunks = opened.await?.map_err(|error| error.to_string())?;
+        Ok(Self { chunks, patience })
     }
 
     /// The first chunk. A proxy can accept the request while its member is silent.

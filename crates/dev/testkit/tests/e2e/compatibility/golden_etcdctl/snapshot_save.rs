@@ -61,6 +61,7 @@ fn snapshot_save_gives_up_when_the_stream_stalls() {
 /// The runs share one outage, because the default wait takes a minute.
 #[test]
 fn snapshot_save_gives_up_on_a_silent_member_unless_a_timeout_is_longer() {
+    const USER: &str = "--user=root:pw";
     let mut site = crate::auto_join::Site::new(2, "http");
     let server = site.spawn_as(&own::etcd(), 0, &[]);
     server.wait_for_log("serving peer traffic");
@@ -74,17 +75,22 @@ fn snapshot_save_gives_up_on_a_silent_member_unless_a_timeout_is_longer() {
     let patient = [
         start(&["dial.db", "--dial-timeout=5m"]),
         start(&["command.db", "--command-timeout=5m"]),
+        start(&["user.db", "--command-timeout=5m", USER]),
     ];
-    let hasty = client.run(["snapshot", "save", "s.db", "--command-timeout=2s"]);
-    assert_eq!(hasty.code, 5);
-    assert!(hasty.err().contains("deadline exceeded"), "{}", hasty.err());
-
-    let mut default = start(&["default.db"]);
-    let status = wait::until(3 * wait::TIMEOUT, || default.try_wait().unwrap());
-    assert_eq!(status.expect("it gives up").code(), Some(5));
-    let err = io::read_to_string(default.stderr.unwrap()).unwrap();
-    let tried = format!("no connection to {} within 1m0s", server.endpoint());
-    assert!(err.lines().last().unwrap().contains(&tried), "{err}");
+    let defaults = [start(&["default.db"]), start(&["default.db", USER])];
+    for user in [None, Some(USER)] {
+        let args = ["snapshot", "save", "s.db", "--command-timeout=2s"];
+        let hasty = client.run(args.into_iter().chain(user));
+        assert_eq!(hasty.code, 5);
+        assert!(hasty.err().contains("deadline exceeded"), "{}", hasty.err());
+    }
+    for mut default in defaults {
+        let status = wait::until(3 * wait::TIMEOUT, || default.try_wait().unwrap());
+        assert_eq!(status.expect("it gives up").code(), Some(5));
+        let err = io::read_to_string(default.stderr.unwrap()).unwrap();
+        let tried = format!("no connection to {} within 1m0s", server.endpoint());
+        assert!(err.lines().last().unwrap().contains(&tried), "{err}");
+    }
     assert!(!server.home().join("default.db").exists());
 
     let _second = site.spawn_as(&own::etcd(), 1, &[]);
