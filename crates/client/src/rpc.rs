@@ -160,7 +160,7 @@ impl Client {
         &self,
         request: pb::RangeRequest,
     ) -> Result<Messages<pb::RangeStreamResponse>, Error> {
-        self.server_stream("/etcdserverpb.KV/RangeStream", Repeat::Unsafe, &request)
+        self.server_stream("/etcdserverpb.KV/RangeStream", Repeat::Safe, &request)
             .await
     }
 

@@ -177,8 +177,8 @@ impl Extension for Integrity {
         self.differences().iter().map(|it| it.peer).collect()
     }
 
-    fn suspects_learner(&self, id: u64) -> BoxFuture<'_, bool> {
-        Box::pin(self.is_suspect_learner(id))
+    fn suspects_peer(&self, id: u64) -> BoxFuture<'_, bool> {
+        Box::pin(self.is_suspect(id))
     }
 
     fn needs_corrupt_snapshot(&self, to: u64) -> BoxFuture<'_, bool> {

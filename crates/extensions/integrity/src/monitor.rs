@@ -14,7 +14,7 @@ use crate::routes::IntegrityReport;
 use crate::survey::{Exit, Mismatch, Report, Survey};
 use crate::withdrawal::Effects;
 
-/// The pause between leadership transfers doubles from one recovery interval up to 2 to the power of
+/// The pause between failed leadership transfers doubles from one recovery interval up to 2 to the power of
 /// this.
 const MAX_TRANSFER_DOUBLINGS: u32 = 5;
 
@@ -24,6 +24,8 @@ struct TransferBackoff {
     /// Time after which a transfer has succeeded or was aborted.
     timeout: Duration,
     first_pause: Duration,
+    /// The term in which `attempts` were made.
+    term: u64,
     attempts: u32,
     not_before: Option<Instant>,
 }
@@ -33,8 +35,17 @@ impl TransferBackoff {
         Self {
             timeout,
             first_pause,
+            term: 0,
             attempts: 0,
             not_before: None,
+        }
+    }
+
+    /// Forgets the attempts of earlier terms, of which the last has succeeded. Its pause still runs.
+    const fn enter_term(&mut self, term: u64) {
+        if self.term != term {
+            self.term = term;
+            self.attempts = 0;
         }
     }
 
@@ -93,6 +104,7 @@ pub(super) async fn run(integrity: Arc<Integrity>) {
         effects.update(&integrity).await;
         integrity.evaluate_survey(&survey, generation).await;
         if must_act && member.is_leader() {
+            transfers.enter_term(member.raft_status().term);
             transfers.attempt(member.runtime.now(), || integrity.resign(&survey));
         } else if must_act {
             integrity.consider_shutdown(&survey, generation).await;
@@ -275,9 +287,9 @@ impl Integrity {
             .collect()
     }
 
-    /// Returns whether there is evidence that a learner about to be promoted has corrupt or
-    /// incomplete data. A learner that does not respond is judged by its progress only, as in etcd.
-    pub(crate) async fn is_suspect_learner(&self, id: u64) -> bool {
+    /// Returns whether there is evidence that a peer about to be promoted or to lead has corrupt or
+    /// incomplete data. A peer that does not respond is judged by its progress only, as in etcd.
+    pub(crate) async fn is_suspect(&self, id: u64) -> bool {
         if self.member.limits.report_only {
             return false;
         }
@@ -292,12 +304,12 @@ impl Integrity {
         else {
             return false;
         };
-        let Some(learner) = self.report_of(&peer).await else {
+        let Some(report) = self.report_of(&peer).await else {
             return false;
         };
         let own = Report::new(self.member.id, self.integrity_report());
-        !learner.is_healthy()
-            || !learner.agrees_with(&own) && self.survey().await.contradiction(&learner).is_some()
+        !report.is_healthy()
+            || !report.agrees_with(&own) && self.survey().await.contradiction(&report).is_some()
     }
 }
 
@@ -321,6 +333,22 @@ mod tests {
             });
         }
         assert_eq!(transfers, [10, 12, 15, 20, 29, 46, 79, 112]);
+    }
+
+    #[test]
+    fn pause_does_not_grow_after_successful_transfers() {
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut backoff = TransferBackoff::new(second, second);
+        let mut transfers = Vec::new();
+        for time in 0..8 {
+            backoff.attempt(start + second * time, || {
+                transfers.push(time);
+                true
+            });
+            backoff.enter_term(time.into());
+        }
+        assert_eq!(transfers, [0, 2, 4, 6]);
     }
 
     #[test]

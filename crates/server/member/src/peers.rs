@@ -202,7 +202,8 @@ impl Member {
     }
 
     /// Returns the connected voter with the longest log that still responds and applies. Ties go to
-    /// the one that has been connected the longest, which is etcd's only criterion.
+    /// the one that has been connected the longest, which is etcd's only criterion. A voter with
+    /// suspect data is the last resort.
     async fn successor(&self) -> Option<u64> {
         let progress = self.node().progress().ok()?;
         let peers = self.others();
@@ -215,8 +216,20 @@ impl Member {
             .collect();
         voters.sort_by_key(|(matched, since, _)| (Reverse(*matched), *since));
         let &(longest, _, best) = voters.first()?;
+        let limit = self.limits.election_timeout / 2;
+        let mut fallback = None;
         for (_, _, peer) in voters {
-            if apply_survey::is_up_to_date(self, peer, self.limits.election_timeout / 2).await {
+            let is_up_to_date = apply_survey::is_up_to_date(self, peer, limit);
+            let id = peer.id;
+            let is_suspect = self.extensions.any(move |it| it.suspects_peer(id));
+            let is_suspect = self.runtime.timeout(limit, is_suspect);
+            let (is_up_to_date, is_suspect) =
+                futures_util::future::join(is_up_to_date, is_suspect).await;
+            if is_suspect == Some(true) {
+                continue;
+            }
+            fallback.get_or_insert(id);
+            if is_up_to_date {
                 // A voter that receives no entries has none to apply either.
                 let progress = self.node().progress().ok()?;
                 if progress
@@ -227,7 +240,7 @@ impl Member {
                 }
             }
         }
-        Some(best.id)
+        fallback.or(Some(best.id))
     }
 
     /// Transfers leadership before a stop, to an up-to-date voter.

@@ -69,7 +69,8 @@ pub trait Extension: Send + Sync + 'static {
 
     /// Called when a quorum has removed another member, before the client gets its response. A forcing
     /// does not count. This call may sync a file, because apply waits for a commit at this point anyway.
-    fn member_removed(&self, _id: u64) {}
+    /// The member had run if it had published its client URLs.
+    fn member_removed(&self, _id: u64, _had_run: bool) {}
 
     /// Called on the leader when it has revoked an expired lease. Without a revision, the outcome of
     /// that proposal is unknown.
@@ -90,8 +91,8 @@ pub trait Extension: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns whether a learner that has caught up has corrupt or incomplete data.
-    fn suspects_learner(&self, _id: u64) -> BoxFuture<'_, bool> {
+    /// Returns whether another member has corrupt or incomplete data.
+    fn suspects_peer(&self, _id: u64) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
     }
 

@@ -191,7 +191,7 @@ impl Member {
         membership::check_promotable(self.membership().member(id))?;
         if self
             .extensions
-            .any(|extension| extension.suspects_learner(id))
+            .any(|extension| extension.suspects_peer(id))
             .await
         {
             tracing::error!("learner-id" = %go_compat::Hex(id), "rejecting promote learner: its data is corrupt or incomplete");

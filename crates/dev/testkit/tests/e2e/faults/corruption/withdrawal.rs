@@ -128,6 +128,33 @@ async fn clients_with_all_endpoints_move_on() {
         let succeeds = || (etcdctl.run(["put", "other", "v"]).code == 0).then_some(());
         wait::until(wait::TIMEOUT, succeeds).unwrap();
     }
+    // Go's client never repeats a stream.
+    let etcdctl = Etcdctl::new(own::etcdctl(), endpoints.join(","));
+    for _ in 0..6 {
+        let get = etcdctl.run(["get", "k", "--stream", "--command-timeout=1m"]);
+        assert!(get.out().contains(HEALTHY), "{}", get.err());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopping_leader_does_not_hand_over_to_a_withdrawn_member() {
+    // The leader waits for a peer's condition for half of this, which a busy machine meets too.
+    let flags = ["--election-timeout=20000"];
+    let mut cluster = Cluster::start_linked(&vec![own::etcd(); 3], &flags).await;
+    cluster.move_leader(0).await;
+    put(&mut clients(&cluster.servers[0]), "k", HEALTHY).await;
+    damage_while_stopped(&mut cluster.servers[2]).await;
+    cluster.servers[2].restart().unwrap();
+    error_with(&cluster.servers[2], "member has withdrawn").await;
+    // Among equal logs, the voter that has been connected the longest comes first.
+    cluster.servers[1].stop();
+    cluster.servers[1].restart().unwrap();
+    put(&mut clients(&cluster.servers[1]), "other", "v").await;
+    let healthy = cluster.member_id(1).await;
+    cluster.servers[0].stop();
+    let log = cluster.servers[0].log();
+    let transferee = format!(r#""transferee-member-id":"{healthy:x}""#);
+    assert!(log.contains(&transferee), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
