@@ -7,10 +7,12 @@ use testkit::third_party::{self, Fixture};
 use testkit::{Server, Skip, cache, need, own};
 
 /// Packages with pinned versions, so that the test is reproducible.
-const PACKAGES: [&str; 4] = [
+const PACKAGES: [&str; 5] = [
+    // Without a wheel for this Python, the test should fail instead of compiling gRPC for an hour.
+    "--only-binary=grpcio",
     "etcd3==0.12.0",
     "protobuf==3.20.3",
-    "grpcio==1.71.0",
+    "grpcio==1.86.1",
     "tenacity==6.3.1",
 ];
 
