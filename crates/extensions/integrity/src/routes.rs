@@ -103,7 +103,7 @@ impl Integrity {
                 digests,
                 condition,
                 fingerprint: fingerprint.and_then(parse_fingerprint),
-                earlier: earlier.map(parse_fingerprints).unwrap_or_default(),
+                earlier: earlier.map_or_default(parse_fingerprints),
             })
         };
         let request = DIGESTS.request("");

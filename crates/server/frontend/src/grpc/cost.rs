@@ -65,9 +65,8 @@ impl Budget {
                     self.spend(content, Shape::Flat, level)?;
                 }
                 _ => {
-                    self.0 = self
-                        .0
-                        .checked_sub(level * (content.len() / BYTES_PER_STEP))?
+                    let steps = level * (content.len() / BYTES_PER_STEP);
+                    self.0 = self.0.checked_sub(steps)?;
                 }
             }
         }

@@ -101,12 +101,14 @@ impl BoundaryFlag {
     }
 }
 
+type DecompressionJob = Job<Result<Option<Bytes>, Status>>;
+
 /// The progress of decompressing a message, whose size is unknown beforehand.
 #[derive(Debug, Default)]
 struct Decompression {
     /// Whether the content has turned out not to be small.
     is_large: bool,
-    job: Option<Box<Job<Result<Option<Bytes>, Status>>>>,
+    job: Option<Box<DecompressionJob>>,
 }
 
 /// The offloaded decoding of a message, whose type only the caller knows.

@@ -66,7 +66,7 @@ fn defrag_writes_the_page_size_of_the_host() {
         drop((writer, backend));
         assert_eq!(page_size(dir.path()), native);
         check_file(dir.path());
-        assert!(content(&open(dir.path()).0) == before);
+        assert_eq!(content(&open(dir.path()).0), before);
     }
 }
 
