@@ -184,10 +184,14 @@ impl Extension for AutoJoin {
         })
     }
 
-    fn member_removed(&self, id: u64) {
+    fn member_removed(&self, id: u64, had_run: bool) {
         let view = &self.admission.view;
         let remaining = view.membership().members().map(|it| it.id).collect();
-        self.removals.record(Removal { id, remaining });
+        self.removals.record(Removal {
+            id,
+            had_run,
+            remaining,
+        });
     }
 
     fn routes(&self) -> &'static [Route] {

@@ -45,6 +45,7 @@ mod shared;
 mod sink;
 mod snapshot;
 mod streams;
+mod suspicion;
 mod transport;
 mod url;
 mod vetting;

@@ -10,10 +10,13 @@
 //!
 //! * The peer gets no vote, unless no quorum exists without the member.
 //! * The peer is not followed, unless so many voters know the member that the rest is no quorum.
-//! * Its other messages are dropped only if a quorum denies the member, and so does not need it.
+//! * Its own vote is [delayed](crate::suspicion), if it has published itself.
+//! * Its other messages are dropped only if a quorum denies the member, and so does not need it, or if
+//!   the peer has been part of such a quorum with a lasting leader.
 //!
 //! A stream is vetted when it opens, because it leads to one process for its whole life. Its messages
-//! wait meanwhile, and a later change of leader costs nothing. A peer that does not respond passes.
+//! wait meanwhile, and a later change of leader costs nothing. A peer that does not respond passes,
+//! unless it is already suspected.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,6 +34,7 @@ use crate::PeerUrl;
 use crate::client::{self, HttpPool, MAX_RESPONSE_BYTES};
 use crate::link::Link;
 use crate::shared::TransportContext;
+use crate::suspicion::Suspects;
 
 /// How long a verdict is reused at least. No cluster can be wiped and bootstrapped in this time.
 const MIN_LIFETIME: Duration = Duration::from_millis(250);
@@ -78,6 +82,7 @@ pub(crate) enum Admission {
 pub(crate) struct Vetting {
     /// The voters whose last response was a denial, until a stream from them ends.
     deniers: Mutex<BTreeSet<u64>>,
+    suspects: Mutex<Suspects>,
     /// When an ignored leader was last logged.
     logged_at: Mutex<Option<Instant>>,
 }
@@ -100,17 +105,20 @@ struct Verdict {
 enum Claim {
     Leader,
     Candidate,
+    Voter,
     Follower,
 }
 
 impl Claim {
     fn of(kind: i32) -> Self {
         use MessageType::{
-            MsgApp, MsgHeartbeat, MsgPreVote, MsgReadIndexResp, MsgSnap, MsgTimeoutNow, MsgVote,
+            MsgApp, MsgHeartbeat, MsgPreVote, MsgPreVoteResp, MsgReadIndexResp, MsgSnap,
+            MsgTimeoutNow, MsgVote, MsgVoteResp,
         };
         match MessageType::try_from(kind) {
             Ok(MsgApp | MsgHeartbeat | MsgSnap | MsgTimeoutNow | MsgReadIndexResp) => Self::Leader,
             Ok(MsgVote | MsgPreVote) => Self::Candidate,
+            Ok(MsgVoteResp | MsgPreVoteResp) => Self::Voter,
             _ => Self::Follower,
         }
     }
@@ -123,9 +131,11 @@ pub(crate) async fn stream_opened(link: &Link) -> bool {
     voters.is_empty() || ask_sender(link, &voters).await == Some(Opinion::Knows)
 }
 
-/// Forgets the denial of a peer, which may have stopped.
+/// Stops counting a peer, which may have stopped, towards a quorum of deniers.
 pub(crate) fn stream_closed(link: &Link) {
-    link.shared.vetting.deniers.lock().remove(&link.id);
+    let vetting = &link.shared.vetting;
+    vetting.deniers.lock().remove(&link.id);
+    vetting.suspects.lock().end_leadership(link.id);
 }
 
 /// Vets a message of this `kind` on a connection that is not trusted.
@@ -135,7 +145,7 @@ pub(crate) async fn admit(link: &Link, kind: i32) -> Admission {
     let claim = Claim::of(kind);
     if voters.is_empty() {
         return Admission::Trusted;
-    } else if claim == Claim::Follower && !is_denied_by_quorum(shared, &voters) {
+    } else if claim == Claim::Follower && !is_outsider(link, &voters) {
         return Admission::Passed;
     }
     let mut last = link.last_verdict.0.lock().await;
@@ -147,14 +157,39 @@ pub(crate) async fn admit(link: &Link, kind: i32) -> Admission {
     let verdict = last.insert(verdict);
     let is_rejected = match claim {
         _ if !verdict.denies => return Admission::Trusted,
-        Claim::Follower => is_denied_by_quorum(shared, &voters),
+        Claim::Follower => is_outsider(link, &voters),
+        Claim::Voter => is_outsider(link, &voters) || is_vote_barred(link, &voters),
         Claim::Candidate => could_be_quorum(&voters, 1),
         Claim::Leader => is_foreign_leader(link, &voters, verdict).await,
     };
+    track_leadership(link, &voters, claim == Claim::Leader && is_rejected);
     if is_rejected {
         Admission::Rejected
     } else {
         Admission::Passed
+    }
+}
+
+/// Returns whether the peer belongs to a quorum that does without this member, or has done so.
+fn is_outsider(link: &Link, voters: &[Member]) -> bool {
+    let is_foreign = link.shared.vetting.suspects.lock().is_foreign(link.id);
+    is_foreign || is_denied_by_quorum(&link.shared, voters)
+}
+
+fn is_vote_barred(link: &Link, voters: &[Member]) -> bool {
+    let suspects = link.shared.vetting.suspects.lock();
+    could_be_quorum(voters, 1) && suspects.bars_vote(link.id, Instant::now())
+}
+
+/// Records whether a denier's latest message shows it as the leader of a quorum of deniers.
+fn track_leadership(link: &Link, voters: &[Member], is_ignored_leader: bool) {
+    let vetting = &link.shared.vetting;
+    if is_ignored_leader && is_denied_by_quorum(&link.shared, voters) {
+        let deniers: Vec<u64> = vetting.deniers.lock().iter().copied().collect();
+        let mut suspects = vetting.suspects.lock();
+        suspects.ignore_leader(link.id, &deniers, Instant::now());
+    } else {
+        vetting.suspects.lock().end_leadership(link.id);
     }
 }
 
@@ -164,8 +199,10 @@ async fn judge(link: &Link, voters: &[Member]) -> Verdict {
     let took = began.elapsed();
     let lifetime = MIN_LIFETIME.max(LIFETIME_PER_REQUEST * took.min(SLOW_FAILURE));
     let is_cut_off = opinion.is_none() && took >= SLOW_FAILURE;
+    // The last messages of a suspect that has just died must not pass.
+    let is_suspect = || !is_cut_off && is_vote_barred(link, voters);
     Verdict {
-        denies: opinion == Some(Opinion::Denies),
+        denies: opinion.map_or_else(is_suspect, |it| it == Opinion::Denies),
         may_be_foreign: None,
         expires_at: (!is_cut_off).then(|| Instant::now() + lifetime),
     }
@@ -181,8 +218,9 @@ async fn is_foreign_leader(link: &Link, voters: &[Member], verdict: &mut Verdict
     let others = (voters.iter()).filter(|it| it.id != link.id && it.id != shared.config.id);
     let urls = others.filter_map(|it| PeerUrl::parse(it.peer_urls.first()?).ok());
     let requests: Vec<_> = urls.map(|url| ask(shared, url)).collect();
-    let opinions = join_all(requests).await;
-    let knowing = opinions.iter().filter(|it| **it == Some(Opinion::Knows));
+    let lists = join_all(requests).await;
+    let knowing =
+        (lists.iter().flatten()).filter(|it| Opinion::of(it, shared.config.id) == Opinion::Knows);
     let own = voters.iter().filter(|it| it.id == shared.config.id);
     let is_foreign = could_be_quorum(voters, knowing.count() + own.count());
     verdict.may_be_foreign = Some(is_foreign);
@@ -208,7 +246,15 @@ fn is_denied_by_quorum(shared: &TransportContext, voters: &[Member]) -> bool {
 /// Requests the opinion of the peer behind a link, and records a denial.
 async fn ask_sender(link: &Link, voters: &[Member]) -> Option<Opinion> {
     let url = link.picker.pick()?;
-    let opinion = ask(&link.shared, url).await;
+    let members = ask(&link.shared, url).await;
+    let opinion_about = |id| members.as_ref().map(|it| Opinion::of(it, id));
+    let opinion = opinion_about(link.shared.config.id);
+    let suspects = &link.shared.vetting.suspects;
+    match opinion.zip(opinion_about(link.id)) {
+        Some((Opinion::Denies, Opinion::Knows)) => suspects.lock().suspect(link.id, Instant::now()),
+        Some(_) => suspects.lock().clear(link.id),
+        None => {}
+    }
     let mut deniers = link.shared.vetting.deniers.lock();
     if opinion == Some(Opinion::Denies) && voters.iter().any(|it| it.id == link.id) {
         deniers.insert(link.id);
@@ -218,15 +264,14 @@ async fn ask_sender(link: &Link, voters: &[Member]) -> Option<Opinion> {
     opinion
 }
 
-/// Requests a peer's opinion about this member. Returns `None` without a usable response.
-async fn ask(shared: &TransportContext, url: PeerUrl) -> Option<Opinion> {
+/// Requests a peer's member list. Returns `None` without a usable response.
+async fn ask(shared: &TransportContext, url: PeerUrl) -> Option<Vec<Member>> {
     // A pooled connection may lead to a process that has died, and its failure would let the peer pass.
     let http = HttpPool::new(Arc::clone(&shared.http.dialer), shared.http.dial_timeout);
     let request = Request::new(client::full(Bytes::new()));
     let timeout = shared.config.read_timeout;
     let response = http.fetch(&url, "/members", request, timeout, MAX_RESPONSE_BYTES);
-    let members = Member::list_from_json(response.await.ok()?.body()).ok()?;
-    Some(Opinion::of(&members, shared.config.id))
+    Member::list_from_json(response.await.ok()?.body()).ok()
 }
 
 fn log_ignored_leader(link: &Link) {

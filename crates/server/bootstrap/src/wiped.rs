@@ -13,7 +13,8 @@ pub(super) fn has_run(own: u64, lists: &[Vec<Member>]) -> bool {
 }
 
 /// Logs the commands that re-add the member that the flags describe, if `cluster` knows it as
-/// started. After a re-add or a restore, its ID is not the one that the flags give.
+/// started. After a re-add or a restore, its ID is not the one that the flags give. One of two
+/// voters cannot be removed, so it gets other advice.
 pub(super) fn log_advice(configured: &Member, cluster: &[Member]) {
     let is_same = |member: &&Member| {
         member.id == configured.id
@@ -32,6 +33,14 @@ pub(super) fn log_advice(configured: &Member, cluster: &[Member]) {
     let others = cluster
         .iter()
         .filter(|member| member.id != id && !member.is_learner);
+    if !own.is_learner && others.clone().count() == 1 {
+        tracing::warn!(
+            "member-id" = %Hex(id),
+            "this member has run before, but its data directory is empty, and the other voter has no quorum without it; \
+             mount the volume again, or stop both members and run 'etcdutl recover' on the other one's data directory"
+        );
+        return;
+    }
     let endpoints: Vec<&str> = others
         .flat_map(|m| &m.client_urls)
         .map(String::as_str)

@@ -80,8 +80,10 @@ impl JoinRecord {
 impl DataDir {
     /// Records that the cluster has removed member `id`, so that the next start sets its data aside.
     pub fn mark_removed(&self, fs: &dyn Fs, name: &str, id: u64) -> Result<(), Error> {
+        let state = self.local_state(fs);
         let record = JoinRecord {
-            is_force_spent: self.local_state(fs).is_force_spent(),
+            is_force_spent: state.is_force_spent(),
+            has_chosen_id: state.join.is_some_and(|it| it.id == id && it.has_chosen_id),
             ..JoinRecord::new(name, id, JoinStage::Removed)
         };
         record.write(fs, self)

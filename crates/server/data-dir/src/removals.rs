@@ -18,6 +18,10 @@ const MAX_REMOVALS: usize = 64;
 pub struct Removal {
     /// The ID of the removed member.
     pub id: u64,
+    /// Whether it had published itself in this cluster. One that was bootstrapped or restored with the
+    /// IDs of an earlier cluster has never seen that cluster's survivor run.
+    #[serde(default)]
+    pub had_run: bool,
     /// The IDs of the members that have stayed.
     pub remaining: Vec<u64>,
 }

@@ -94,6 +94,8 @@ pub struct ConfChangeOutcome {
     pub result: Result<membership::Effect, api::Error>,
     /// Whether this member itself was removed.
     pub removed_self: bool,
+    /// Whether the change has removed a member that had published its client URLs.
+    pub removed_published: bool,
 }
 
 /// An entry that this member cannot apply, or a database failure. The member must stop.
@@ -652,6 +654,7 @@ impl StateMachine {
                 for_raft: Some(rejected),
                 result: Err(error.into()),
                 removed_self: false,
+                removed_published: false,
             });
         }
         let persist = if is_new {
@@ -659,6 +662,12 @@ impl StateMachine {
         } else {
             Persist::MemoryOnly
         };
+        let is_published = |id| {
+            membership
+                .member(id)
+                .is_some_and(|it| !it.client_urls.is_empty())
+        };
+        let removed_published = matches!(decoded, Change::Remove(id) if is_published(id));
         let effect = membership.apply(&decoded, persist);
         // A replayed removal may originally have been rejected, so check the stored membership.
         let removed_self = matches!(decoded, Change::Remove(id) if id == self.member_id && membership.is_removed(id));
@@ -666,6 +675,7 @@ impl StateMachine {
             for_raft: is_new.then(|| change.clone()),
             result: Ok(effect),
             removed_self,
+            removed_published,
         })
     }
 

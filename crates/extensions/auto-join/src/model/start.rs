@@ -72,6 +72,7 @@ impl Start<'_> {
                 let remaining: Vec<u64> = view.members.iter().map(|it| it.id).collect();
                 view.removals.extend(view.removed.iter().map(|&id| Removal {
                     id,
+                    had_run: true,
                     remaining: remaining.clone(),
                 }));
             }

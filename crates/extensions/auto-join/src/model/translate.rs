@@ -86,6 +86,7 @@ impl Volume {
     pub fn survey(&self, at: usize) -> Survey {
         let join = self.record.map(|it| JoinRecord {
             is_force_spent: it.is_force_spent,
+            has_chosen_id: true,
             ..JoinRecord::new(&listed(at).name, wide(it.id), it.stage)
         });
         let (last_write, last_write_term) = self.last();

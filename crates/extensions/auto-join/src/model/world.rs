@@ -128,8 +128,14 @@ impl Volume {
             && self.id != Some(id)
         {
             let remaining = self.membership().members().map(|it| it.id).collect();
+            let had_run = self.log.first() != Some(&Entry::BootstrapWithout(Some(id)));
             let id = wide(id);
-            Removal { id, remaining }.add_to(&mut self.removals);
+            Removal {
+                id,
+                had_run,
+                remaining,
+            }
+            .add_to(&mut self.removals);
         }
     }
 }

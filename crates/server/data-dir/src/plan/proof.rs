@@ -3,21 +3,36 @@
 //! A quorum that removes a member has all its acknowledged writes, and a forcing may not. Not every
 //! forcing leaves a record, because etcd writes none and a volume can be full. The absence of a
 //! [`Fork`] therefore proves nothing.
+//!
+//! Nor do IDs alone, if they are derived from the flags: a second bootstrap or a restore repeats them.
+
+use membership::Member;
 
 use crate::peer::View;
 use crate::{Contents, Fork, Survey};
 
 /// Returns whether a `peer` proves that its cluster has every write of member `id` that a client may
 /// have seen acknowledged. The peer must have replayed its log.
-pub(super) fn has_writes(peer: &View, id: u64, contents: &Contents) -> bool {
+pub(super) fn has_writes(peer: &View, id: u64, survey: &Survey, contents: &Contents) -> bool {
     let members = contents.members.as_ref();
     let is_known = |other: u64| other != id && members.is_some_and(|it| it.member(other).is_some());
     // The member may have been forced itself, and would then have removed all those that it knew.
     let is_unforced = members.is_none_or(|it| it.removed().all(|other| other == id));
     let was_beside = |others: &[u64]| is_unforced || others.iter().any(|it| is_known(*it));
-    // A forcing leaves only one of the earlier members, and IDs are never reused.
-    let has_no_fork = peer.members.iter().filter(|it| is_known(it.id)).count() > 1;
-    let mut removals = peer.removals.iter();
+    // No other history has an ID that was chosen at random. A peer without the flag records nothing,
+    // and is a witness only once the operator has added this member to its cluster.
+    let has_chosen_id = survey.record().is_some_and(|it| it.has_chosen_id);
+    let is_own_history = peer.lacks_flag || has_chosen_id && peer.removed.contains(&id);
+    // A forcing leaves only one of the earlier members.
+    let has_no_fork =
+        is_own_history && peer.members.iter().filter(|it| is_known(it.id)).count() > 1;
+    // The member's own cluster has every publication that the member has applied.
+    let is_published = |own: &Member| !own.client_urls.is_empty();
+    let may_have_run = members.is_none_or(|it| it.member(id).is_some_and(is_published));
+    let mut removals = peer
+        .removals
+        .iter()
+        .filter(|it| it.had_run || !may_have_run);
     let was_removed_by_quorum = removals.any(|it| it.id == id && was_beside(&it.remaining));
     let has_kept_writes = |fork: &Fork| {
         let is_own_past = was_beside(&[fork.by]) || was_beside(&fork.removed);

@@ -69,7 +69,8 @@ pub(super) fn step(
     let is_admitter = |peer: &&View| admits(peer, id, listing);
     let can_join = evidence.views().any(|peer| is_admitter(&peer));
     let mut witnesses = peers.iter().copied().filter(is_admitter);
-    let is_proven = last_write == 0 || witnesses.any(|it| proof::has_writes(it, id, contents));
+    let is_proven =
+        last_write == 0 || witnesses.any(|it| proof::has_writes(it, id, survey, contents));
     let wait = |reason| Ok(Some(ask(listing, Status::Removed, reason)));
     match (standing, fork) {
         (Standing::Member, _) | (Standing::Reinstated, None) => Ok(None),

@@ -69,6 +69,7 @@ fn shrunk() -> View {
         removed: vec![1, 3],
         removals: vec![Removal {
             id: 1,
+            had_run: true,
             remaining: vec![2],
         }],
         ..view(&[2], 2)
@@ -85,6 +86,13 @@ fn evidence(views: &[View]) -> Evidence {
 
 fn record(stage: JoinStage) -> JoinRecord {
     JoinRecord::new("m1", 1, stage)
+}
+
+fn chosen_id() -> JoinRecord {
+    JoinRecord {
+        has_chosen_id: true,
+        ..record(JoinStage::Started)
+    }
 }
 
 /// Returns the flags of member 1 of three with `--auto-join`.
@@ -395,6 +403,7 @@ fn a_removed_member_needs_proof_that_no_forcing_has_dropped_its_writes() {
         removed: vec![1],
         ..view(ids, 2)
     };
+    survey.state.join = Some(chosen_id());
     // Only one of the members that it knows is left, as after a forcing.
     assert!(lacks_proof(&survey, unrecorded(&[4, 5, 2])));
     assert!(!lacks_proof(&survey, unrecorded(&[3, 2])));
@@ -404,6 +413,35 @@ fn a_removed_member_needs_proof_that_no_forcing_has_dropped_its_writes() {
     assert!(!lacks_proof(&survey, shrunk()));
     survey.contents.as_mut().unwrap().last_write = 0;
     assert!(!lacks_proof(&survey, unrecorded(&[2])));
+}
+
+#[test]
+fn a_cluster_with_the_same_ids_proves_nothing_unless_it_has_seen_the_member_run() {
+    let published = Member {
+        client_urls: vec!["http://m1:2379".to_owned()],
+        ..member(1)
+    };
+    let unpublished = own(&[1, 2, 3], &[]);
+    let members = vec![published, member(2), member(3)];
+    let survivor = survey(Membership::of(
+        unpublished.settings(),
+        members,
+        Vec::new(),
+        None,
+    ));
+    let removed = |had_run: Option<bool>| View {
+        removed: vec![1],
+        removals: Vec::from_iter(had_run.map(|had_run| Removal {
+            id: 1,
+            had_run,
+            remaining: vec![2, 3],
+        })),
+        ..view(&[3, 2], 2)
+    };
+    assert!(lacks_proof(&survivor, removed(None)));
+    assert!(lacks_proof(&survivor, removed(Some(false))));
+    assert!(!lacks_proof(&survivor, removed(Some(true))));
+    assert!(!lacks_proof(&survey(unpublished), removed(Some(false))));
 }
 
 #[test]
@@ -499,6 +537,7 @@ fn a_forced_member_keeps_its_own_writes_from_the_other_side() {
 fn a_forcing_that_a_crash_has_prevented_is_no_fork() {
     let mut survey = survey(own(&[1, 2, 3], &[]));
     survey.state.forks = vec![fork(4, 1, &[2, 3])];
+    survey.state.join = Some(chosen_id());
     let peer = View {
         removed: vec![1],
         ..view(&[3, 2], 2)
