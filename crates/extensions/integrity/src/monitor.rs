@@ -99,7 +99,7 @@ pub(super) async fn run(integrity: Arc<Integrity>) {
         }
         let generation = integrity.powers.quarantine.findings().generation();
         let survey = integrity.survey().await;
-        integrity.evaluate_withdrawal(&survey, generation);
+        integrity.evaluate_withdrawal(&survey, generation).await;
         integrity.compare_fingerprints(&survey);
         effects.update(&integrity).await;
         integrity.evaluate_survey(&survey, generation).await;

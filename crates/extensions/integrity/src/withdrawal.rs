@@ -6,6 +6,7 @@
 
 use go_compat::Hex;
 use member::extension::{Condition, Withdrawal};
+use peer_transport::Opinion;
 
 use crate::Integrity;
 use crate::fingerprints::{Comparison, Difference};
@@ -59,7 +60,7 @@ fn withdrawal(majority: &[Difference]) -> Withdrawal {
 
 impl Integrity {
     /// Starts or ends the withdrawal if the survey is conclusive.
-    pub(crate) fn evaluate_withdrawal(&self, survey: &Survey, generation: u64) {
+    pub(crate) async fn evaluate_withdrawal(&self, survey: &Survey, generation: u64) {
         let voting = survey.peers.iter();
         let voting = voting.filter(|peer| survey.voters.contains(&peer.id));
         let peers = voting.filter_map(|peer| Some((self.compare_with(peer)?, peer.condition?)));
@@ -68,6 +69,12 @@ impl Integrity {
             is_voter: survey.voters.contains(&self.member.id),
             peers: peers.collect(),
         };
+        let mut opposing = tally.opposing_majority();
+        if let Some(majority) = &opposing
+            && self.is_denied_by(majority).await
+        {
+            opposing = None;
+        }
         self.powers.quarantine.update(|findings| {
             if findings.generation() != generation {
                 return;
@@ -78,7 +85,7 @@ impl Integrity {
                     findings.withdrawn = None;
                 }
             } else if !self.member.limits.report_only
-                && let Some(majority) = tally.opposing_majority()
+                && let Some(majority) = opposing
             {
                 let withdrawal = withdrawal(&majority);
                 tracing::error!(
@@ -88,6 +95,25 @@ impl Integrity {
                 findings.withdrawn = Some(withdrawal);
             }
         });
+    }
+
+    /// Returns whether a peer of the `majority` has never seen this member run. It may belong to a second
+    /// bootstrap, whose survivor must stay recoverable. One that merely lags counts in a later survey.
+    async fn is_denied_by(&self, majority: &[Difference]) -> bool {
+        let timeout = self.member.intervals.peer_request;
+        let own = self.member.membership().local().cloned();
+        if own.is_none_or(|it| it.client_urls.is_empty()) {
+            return false;
+        }
+        for peer in self.peers.all() {
+            if majority.iter().any(|it| it.peer == peer.id)
+                && let Ok(members) = self.peers.members(&peer.urls, timeout).await
+                && Opinion::of(&members, self.member.id) == Opinion::Denies
+            {
+                return true;
+            }
+        }
+        false
     }
 }
 

@@ -89,6 +89,31 @@ async fn a_survivor_that_returns_keeps_its_data_whichever_term_is_higher() {
     }
 }
 
+/// A longer log with a lower term shows the integrity checks that the two sides differ.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_does_not_withdraw_from_the_new_majority() {
+    let mut cluster = start(&own::etcd()).await;
+    for _ in 0..4 {
+        write_past_the_log(&cluster.servers[SURVIVOR], "old").await;
+    }
+    cluster.servers[SURVIVOR].stop();
+    let log = cluster.servers[SURVIVOR].log();
+    let elections = log.matches("elected leader").count();
+    bootstrap_again(&mut cluster).await;
+    for _ in 0..=elections {
+        cluster.servers[..SURVIVOR]
+            .iter_mut()
+            .for_each(Server::kill);
+        cluster.servers[..SURVIVOR]
+            .iter_mut()
+            .for_each(Server::respawn);
+        put(&mut clients(&cluster.servers[0]), "k", "new").await;
+    }
+    cluster.servers[SURVIVOR].respawn();
+    cluster.servers[SURVIVOR].wait_for_log("data differs from a peer");
+    assert_survives(cluster).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_has_only_lagged_takes_the_snapshot_of_its_own_cluster() {
     for others in [own::etcd(), need!(interop::etcd(Version::V37))] {
