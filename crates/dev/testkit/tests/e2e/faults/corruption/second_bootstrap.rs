@@ -5,7 +5,7 @@ use std::path::Path;
 use testkit::interop::{self, Version};
 use testkit::{Cluster, Server, need, own};
 
-use super::{clients, put, value};
+use super::{clients, put, status, value};
 
 const IGNORES: &str = "ignoring a leader that has never seen this member run";
 /// A member that misses [`write_past_the_log`] needs a snapshot.
@@ -96,11 +96,10 @@ async fn a_survivor_does_not_withdraw_from_the_new_majority() {
     for _ in 0..4 {
         write_past_the_log(&cluster.servers[SURVIVOR], "old").await;
     }
-    cluster.servers[SURVIVOR].stop();
-    let log = cluster.servers[SURVIVOR].log();
-    let elections = log.matches("elected leader").count();
+    let old_term = status(&cluster.servers[SURVIVOR]).await.raft_term;
+    cluster.servers[SURVIVOR].kill();
     bootstrap_again(&mut cluster).await;
-    for _ in 0..=elections {
+    for _ in 0..old_term {
         cluster.servers[..SURVIVOR]
             .iter_mut()
             .for_each(Server::kill);
