@@ -57,7 +57,7 @@ impl Prepared {
         let is_founder = forms_cluster(&configured) && !wal::exists(fs.as_ref(), &dirs.wal);
         match &reading {
             Some(reading) if is_founder => {
-                seed::require(reading, &configured, &ports.dialer, abort)?
+                seed::require(reading, &configured, &ports.dialer, abort)?;
             }
             Some(reading) => seed::check(reading),
             None => {}

@@ -47,7 +47,7 @@ fn is_cluster_running(config: &Config, dialer: &Arc<dyn Dialer>) -> Result<bool,
     let client = PeerClient::new(&runtime, Arc::clone(dialer), config.dial_timeout());
     let cluster = runtime.block_on(client.get_members(&urls, config.request_timeout(), false));
     runtime.stop(WAIT);
-    let members = cluster.map(|it| it.members).unwrap_or_default();
+    let members = cluster.map_or_default(|it| it.members);
     Ok(members.iter().any(|it| !it.client_urls.is_empty()))
 }
 
