@@ -13,8 +13,10 @@ bin=$(scripts/tool.sh linters)/bin
 "$bin/ruff" check --no-cache packaging scripts/evidence
 "$bin/ruff" format --no-cache --check --config packaging/ruff.toml interop/python/gateway_scenario.py
 "$bin/ruff" check --no-cache --config packaging/ruff.toml interop/python/gateway_scenario.py
-"$bin/mypy" --strict --cache-dir target/mypy packaging/*.py
-"$bin/mypy" --strict --cache-dir target/mypy --exclude '/test_' scripts/evidence
+# mypy's own Python is older than the scripts, so it needs its native parser.
+mypy=("$bin/mypy" --strict --native-parser --python-version "$(cat .python-version)" --cache-dir target/mypy)
+"${mypy[@]}" packaging/*.py
+"${mypy[@]}" --exclude '/test_' scripts/evidence
 python3 -B -m unittest discover --quiet --start-directory scripts/evidence
 (
   cd interop/conformance/etcd
