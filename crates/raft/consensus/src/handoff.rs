@@ -83,6 +83,12 @@ impl Handoff {
             .is_ok()
     }
 
+    /// Returns whether the caller's client may have given up, although it has not withdrawn the proposal.
+    pub(crate) fn may_be_abandoned(&self) -> bool {
+        let doubt = self.0.doubt.as_ref();
+        doubt.is_some_and(|it| it.may_have_left.load(Ordering::Relaxed))
+    }
+
     /// Returns whether the proposal was appended, forwarded or withdrawn.
     pub fn is_claimed(&self) -> bool {
         self.0.state.load(Ordering::Relaxed) != UNCLAIMED

@@ -12,6 +12,10 @@ use raft::eraftpb::Entry;
 use crate::storage::entry_size;
 use crate::{Handoff, NextEntry, Position};
 
+/// How many ticks a proposal is held if its client may have given up. That client may soon write
+/// elsewhere, and the proposal would overwrite that. The first tick can come at once.
+const ABANDONED_HOLD_TICKS: u64 = 2;
+
 /// Where a proposal comes from.
 #[derive(Debug)]
 pub(crate) enum Origin {
@@ -27,6 +31,10 @@ impl Origin {
             Self::Local(_, handoff) => handoff.take(term),
             Self::Forwarded => true,
         }
+    }
+
+    fn may_be_abandoned(&self) -> bool {
+        matches!(self, Self::Local(_, handoff) if handoff.may_be_abandoned())
     }
 }
 
@@ -179,7 +187,11 @@ impl Proposals {
         self.queue.retain(|held| {
             let is_withdrawn =
                 matches!(&held.origin, Origin::Local(_, handoff) if handoff.is_claimed());
-            if !is_withdrawn && now < held.deadline {
+            let mut deadline = held.deadline;
+            if held.origin.may_be_abandoned() {
+                deadline -= self.hold_ticks.saturating_sub(ABANDONED_HOLD_TICKS);
+            }
+            if !is_withdrawn && now < deadline {
                 return true;
             }
             self.bytes -= entry_size(&held.entry);
@@ -197,6 +209,8 @@ impl Proposals {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     fn entry(size: usize) -> Entry {
@@ -240,6 +254,22 @@ mod tests {
             [false, false, true]
         );
         assert!(!handoffs[2].claim());
+    }
+
+    #[test]
+    fn proposal_whose_client_may_have_left_is_held_only_briefly() {
+        let mut proposals = Proposals::new(7, 1000, 100);
+        for (id, may_have_left) in [(1, true), (2, false)] {
+            let handoff = Handoff::for_doubtful_caller(Arc::new(may_have_left.into()), Some(3));
+            let origin = Origin::Local(id, handoff);
+            proposals.push(origin, entry(id as usize), 10).unwrap();
+        }
+        let mut dropped = Vec::new();
+        proposals.expire(11, &mut dropped);
+        assert!(dropped.is_empty());
+        proposals.expire(12, &mut dropped);
+        assert_eq!(dropped, [1]);
+        assert_eq!(proposals.take(1000, 3), [entry(2)]);
     }
 
     #[test]
