@@ -46,8 +46,9 @@ def license_texts(crate: Json) -> list[str]:
     choices = re.split(r"\s*/\s*| OR ", crate["license"])
     if "Apache-2.0" in choices:
         return [APACHE]
-    if "MIT" in choices and crate["authors"]:
-        return [f"Copyright (c) {', '.join(crate['authors'])}\n\n{MIT.read_text('utf-8')}"]
+    if "MIT" in choices:
+        authors = ", ".join(crate["authors"]) or f"the authors of {crate['name']}"
+        return [f"Copyright (c) {authors}\n\n{MIT.read_text('utf-8')}"]
     raise SystemExit(f"{crate['name']} {crate['version']} has no license text")
 
 
