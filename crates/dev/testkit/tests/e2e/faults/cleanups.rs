@@ -68,9 +68,10 @@ async fn login_at_a_stopping_member_can_be_retried() {
 /// A denial is a response that ends the watch for good, whereas Go's client resumes a failed stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_that_waits_for_its_login_is_not_denied_at_a_stop() {
-    // The wait for the login lasts for over two election timeouts.
-    let cluster = Cluster::start(&[own::etcd()], &["--election-timeout=30000"]);
+    // Without a quorum, the wait for the login lasts for over two election timeouts.
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--election-timeout=20000"]);
     super::disruptions::enable_auth(&cluster).await;
+    cluster.servers[1].kill();
     let server = &cluster.servers[0];
     let received = || metric(server, "grpc_server_msg_received_total");
     let before = received();
