@@ -69,7 +69,7 @@ async fn login_at_a_stopping_member_can_be_retried() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_that_waits_for_its_login_is_not_denied_at_a_stop() {
     // Without a quorum, the wait for the login lasts for over two election timeouts.
-    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--election-timeout=20000"]);
+    let mut cluster = Cluster::start(&vec![own::etcd(); 2], &["--election-timeout=8000"]);
     super::disruptions::enable_auth(&cluster).await;
     cluster.servers[1].kill();
     let server = &cluster.servers[0];
