@@ -8,9 +8,11 @@
 //! Architecture invariant: nothing here blocks, reads a clock or uses an entropy source.
 
 mod adapted_node;
+mod candidacy;
 mod catch_up;
 mod compaction;
 mod delivery;
+mod durability;
 mod early_election;
 mod flow;
 mod inbound;
@@ -21,23 +23,28 @@ mod ready;
 mod responses;
 mod rounds;
 mod stalls;
+mod succession;
 mod timers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
-use api::raftpb::{ConfChange, ConfChangeType, ConfState, HardState, Message, Snapshot};
+use api::raftpb::{ConfChange, ConfChangeType, ConfState, HardState, Message};
 use raft::{SnapshotStatus, StateRole, eraftpb};
 
 use self::adapted_node::AdaptedNode;
-use self::catch_up::CatchUp;
+use self::candidacy::Candidacy;
+use self::catch_up::Completeness;
 use self::compaction::Retention;
+use self::durability::Durability;
 use self::early_election::EarlyElection;
 use self::flow::Flow;
 pub use self::monitor::ApplySurvey;
 use self::monitor::Monitor;
+use self::propose::{ConfChanges, Forwarding};
 use self::responses::Responses;
 use self::rounds::Rounds;
-use self::timers::{Candidacy, Extension};
+use self::succession::Succession;
+use self::timers::Timer;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::storage::LogStorage;
@@ -47,26 +54,6 @@ use crate::{
     transitions, translate,
 };
 use primitives::Rng;
-
-/// A Ready whose messages are held until it is durable.
-#[derive(Debug)]
-struct Unpersisted {
-    /// Number of the persist job.
-    number: u64,
-    /// Ready number to acknowledge when the job is durable. Covers later Readies that had nothing
-    /// to write.
-    ready: u64,
-    /// Messages that depend on state that is not durable yet.
-    messages: Vec<eraftpb::Message>,
-    /// A received snapshot, to be applied once it is durable.
-    snapshot: Option<Snapshot>,
-    /// Whether the term or vote changed.
-    vote_changed: bool,
-    /// Size of the entries in bytes.
-    bytes: usize,
-    /// The tick at which the job was submitted.
-    submitted_at: u64,
-}
 
 /// A leader's wait for a quorum to confirm it.
 #[derive(Debug)]
@@ -83,6 +70,15 @@ enum ReadBack {
     /// A read may begin from this tick on.
     AllowedFrom(u64),
     InFlight,
+}
+
+/// The reads of evicted entries from the WAL.
+#[derive(Debug)]
+struct ReadBacks {
+    for_apply: ReadBack,
+    /// For each follower whose entries are being read back, the tick from which that read counts as
+    /// hung. A read outlasts the term that began it.
+    deadlines: BTreeMap<u64, u64>,
 }
 
 /// The state that only a leader has. It ends with the leadership.
@@ -102,76 +98,43 @@ struct LeaderState {
 /// The Raft state machine of one member.
 pub struct Core {
     config: Config,
-    epoch: u64,
     node: AdaptedNode,
     rng: Rng,
     ticks: u64,
+    /// Output accumulated since the last poll.
+    out: Output,
+
+    // Who leads.
     /// The leadership that was last reported.
     leadership: Leadership,
-    /// The randomized election timeout in ticks.
-    election_timeout: usize,
-    /// The leadership for which that timeout was drawn.
-    timeout_drawn_for: Option<Leadership>,
-    /// The latest term, vote and commit index from `raft`.
-    hard_state: HardState,
-    /// Whether the commit index in `hard_state` is not yet part of a persist job.
-    commit_unsaved: bool,
-    commit_saved_at: u64,
-    unpersisted: VecDeque<Unpersisted>,
-    unpersisted_bytes: usize,
-    monitor: Monitor,
+    succession: Succession,
     /// Set while this member is the leader.
     leader: Option<LeaderState>,
-    early: EarlyElection,
-    extension: Extension,
+    timer: Timer,
     candidacy: Candidacy,
-    /// A durable Ready that could not be acknowledged yet; see [`Core::removed_leader`].
-    unacknowledged: Option<u64>,
-    window: Window,
+    early: EarlyElection,
+    monitor: Monitor,
+
+    // The requests.
     proposals: Proposals,
+    conf_changes: ConfChanges,
     gate: Gate,
-    /// Proposed conf changes. A leader accepts one at a time.
-    conf_changes: Proposals,
-    /// The voters when the oldest of the held conf changes was queued.
-    voters_at_hold: Option<BTreeSet<u64>>,
-    /// The term in which this member, as the leader, has held them back for an earlier change.
-    overlap_term: Option<u64>,
-    /// The tick before which a follower forwards nothing; see [`Core::resumed`].
-    forward_at: u64,
-    /// See [`Core::transfer_term`].
-    transfer_term: u64,
-    /// The tick until which [`Core::has_or_expects_leader`] holds without a leader.
-    expects_leader_until: u64,
+    forwarding: Forwarding,
     reads: Reads,
-    /// A leader that was reported as unreachable and has sent nothing since.
-    unreachable_leader: Option<u64>,
-    /// Whether a leader has been known since startup.
-    has_seen_leader: bool,
-    /// The term whose first commit was reported.
-    committed_term: u64,
+
+    // The log.
+    durability: Durability,
+    completeness: Completeness,
+    responses: Responses,
+    window: Window,
+    read_backs: ReadBacks,
+
+    // The membership.
     /// Index of the last applied conf change, or of the snapshot that set the current
     /// configuration.
     conf_index: u64,
-    read_back: ReadBack,
-    /// For each follower whose entries are being read back, the tick from which that read counts as
-    /// hung. A read outlasts the term that began it.
-    read_deadlines: BTreeMap<u64, u64>,
-    campaign_wanted: bool,
-    /// See [`crate::Node::avoid_leadership`].
-    avoids_leadership: bool,
-    /// The term whose leader counts on entries that this member has lost.
-    lost_in_term: Option<u64>,
-    responses: Responses,
-    /// Set while the member recovers from an incomplete log.
-    catch_up: Option<CatchUp>,
-    /// See [`Start::may_be_old_copy`].
-    may_be_old_copy: bool,
     /// See [`Start::forced_out`].
     forced_out: Vec<u64>,
-    /// The last term in which this copy of the log can have been acknowledged.
-    acknowledged_term: u64,
-    /// Output accumulated since the last poll.
-    out: Output,
 }
 
 impl Core {
@@ -180,6 +143,7 @@ impl Core {
     pub fn new(config: Config, start: Start, epoch: u64) -> Result<Self, Error> {
         let start = start.validated(&config)?;
         let hard_state = start.hard_state;
+        let completeness = Completeness::new(&start, config.seed);
         let mut storage = LogStorage::new(
             start.snapshot,
             start.entries.into_iter().map(translate::entry_in).collect(),
@@ -196,71 +160,48 @@ impl Core {
         transitions::log_configuration(config.id, &start.conf_state);
         tracing::info!(target: "raft", "{:x} became follower at term {}", config.id, leadership.term);
         let mut core = Self {
-            epoch,
             // Members with equal seeds must not time out in lockstep, or they split the vote in
             // every term. The ID is hashed so that it cannot cancel out a seed derived from it.
             rng: Rng::new(config.seed ^ Rng::new(config.id).bits()),
             ticks: 0,
+            out: Output::default(),
             leadership,
-            election_timeout: 0,
-            timeout_drawn_for: None,
-            hard_state,
-            commit_unsaved: false,
-            commit_saved_at: 0,
-            unpersisted: VecDeque::new(),
-            unpersisted_bytes: 0,
-            monitor: Monitor::default(),
+            succession: Succession::default(),
             leader: None,
-            early: EarlyElection::default(),
-            extension: Extension::default(),
+            timer: Timer::default(),
             candidacy: Candidacy::default(),
-            unacknowledged: None,
-            window: Window::new(
-                start.applied,
-                config.max_applying_bytes,
-                config.max_applying_entries,
-            ),
+            early: EarlyElection::default(),
+            monitor: Monitor::default(),
             proposals: new_proposal_queue(&config),
+            conf_changes: ConfChanges::new(new_proposal_queue(&config)),
             gate: Box::new(|_| true),
-            conf_changes: new_proposal_queue(&config),
-            voters_at_hold: None,
-            overlap_term: None,
+            forwarding: Forwarding::default(),
             reads: Reads::new(
                 config.id,
                 config.seed,
                 config.ticks(config.read_resend),
                 config.ticks(config.read_timeout),
             ),
-            forward_at: 0,
-            transfer_term: 0,
-            expects_leader_until: 0,
-            unreachable_leader: None,
-            has_seen_leader: false,
-            committed_term: 0,
-            conf_index: start.conf_index.max(start.snapshot.index),
-            read_back: ReadBack::AllowedFrom(0),
-            read_deadlines: BTreeMap::new(),
-            campaign_wanted: false,
-            avoids_leadership: false,
-            lost_in_term: None,
+            durability: Durability::new(epoch, hard_state),
+            completeness,
             responses: Responses::default(),
-            catch_up: start
-                .incomplete_log
-                .then(|| CatchUp::new(start.conf_index, None, config.seed)),
-            may_be_old_copy: start.may_be_old_copy,
-            forced_out: start.forced_out,
-            acknowledged_term: if start.incomplete_log {
-                0
-            } else {
-                hard_state.term
+            window: Window::new(
+                start.applied,
+                config.max_applying_bytes,
+                config.max_applying_entries,
+            ),
+            read_backs: ReadBacks {
+                for_apply: ReadBack::AllowedFrom(0),
+                deadlines: BTreeMap::new(),
             },
-            out: Output::default(),
+            conf_index: start.conf_index.max(start.snapshot.index),
+            forced_out: start.forced_out,
             node,
             config,
         };
         if core.node.raft.commit_to_current_term() {
             // The first commit of this term happened before the restart.
-            core.committed_term = core.leadership.term;
+            core.succession = Succession::after_first_commit(core.leadership.term);
         }
         core.redraw_election_timeout();
         Ok(core)
@@ -284,7 +225,9 @@ impl Core {
         self.update_retained();
         self.limit_inflight_bytes();
         self.proposals.expire(self.ticks, &mut self.out.dropped);
-        self.conf_changes.expire(self.ticks, &mut self.out.dropped);
+        self.conf_changes
+            .queue
+            .expire(self.ticks, &mut self.out.dropped);
         let (context, outcome) = self.reads.tick(self.ticks, self.config.read_resend);
         self.out.reads.extend(outcome);
         if let Some(context) = context {
@@ -300,16 +243,6 @@ impl Core {
                 self.node.advance_election_timer();
             }
         }
-    }
-
-    /// Campaigns as soon as possible, without waiting for the election timeout.
-    pub fn campaign(&mut self) {
-        self.campaign_wanted = !self.avoids_leadership;
-    }
-
-    /// See [`crate::Node::avoid_leadership`].
-    pub fn avoid_leadership(&mut self, avoids: bool) {
-        self.avoids_leadership = avoids;
     }
 
     /// Requests a read index that covers everything committed before this call. The outcome is
@@ -337,7 +270,7 @@ impl Core {
     /// Reports that messages to member `id` were lost.
     pub fn report_unreachable(&mut self, id: u64) {
         if id == self.node.raft.leader_id {
-            self.unreachable_leader = Some(id);
+            self.forwarding.lost(id);
         }
         self.monitor.lost(id, self.ticks);
         self.node.report_unreachable(id);
@@ -355,19 +288,18 @@ impl Core {
 
     /// Reports that all jobs up to `number` of epoch `epoch` are durable.
     pub fn persisted(&mut self, epoch: u64, number: u64) {
-        if epoch != self.epoch {
+        if epoch != self.durability.epoch() {
             return;
         }
         let mut ready = None;
         let mut snapshot = None;
         let mut messages = Vec::new();
-        while let Some(job) = self.unpersisted.pop_front_if(|job| job.number <= number) {
+        while let Some(job) = self.durability.pop_durable(number) {
             debug_assert!(
                 ready < Some(job.number) && job.number <= job.ready,
                 "Readies complete in order"
             );
             ready = Some(job.ready);
-            self.unpersisted_bytes -= job.bytes;
             // The last snapshot supersedes earlier ones.
             snapshot = job.snapshot.or(snapshot);
             if messages.is_empty() {
@@ -377,7 +309,7 @@ impl Core {
             }
         }
         if let Some(ready) = ready {
-            self.unacknowledged = Some(ready);
+            self.durability.unacknowledged = Some(ready);
             self.acknowledge();
         }
         self.send(drop_superseded_acks(messages));
@@ -392,7 +324,7 @@ impl Core {
         if self.removed_leader() {
             return;
         }
-        if let Some(ready) = self.unacknowledged.take() {
+        if let Some(ready) = self.durability.unacknowledged.take() {
             // The Ready was advanced asynchronously; it completes only now that it is durable.
             failpoint::pass!(raftBeforeAdvance);
             self.node.on_persist_ready(ready);
@@ -486,7 +418,7 @@ impl Core {
     /// Fails pending reads and drops held proposals, for shutdown.
     pub fn close(&mut self) {
         self.proposals.clear(&mut self.out.dropped);
-        self.conf_changes.clear(&mut self.out.dropped);
+        self.conf_changes.queue.clear(&mut self.out.dropped);
         self.out
             .reads
             .extend(self.reads.fail_all(ReadError::Stopped));
@@ -496,12 +428,12 @@ impl Core {
     /// for snapshot records. Replay ignores a snapshot record unless the log shows its index as
     /// committed.
     pub fn hard_state(&self) -> HardState {
-        self.hard_state
+        self.durability.hard_state()
     }
 
     /// Returns whether the latest commit index is not yet part of a persist job.
     pub fn commit_unsaved(&self) -> bool {
-        self.commit_unsaved
+        self.durability.commit_unsaved()
     }
 
     /// Returns the role, leader and term as last reported.
@@ -585,8 +517,9 @@ impl Core {
     /// granting the vote ends this state.
     pub fn sole_voter_read_index(&self) -> Option<u64> {
         let raft = &self.node.raft;
-        let is_sole_leader =
-            raft.state == StateRole::Leader && self.sole_voter() && !self.vote_unsynced();
+        let is_sole_leader = raft.state == StateRole::Leader
+            && self.sole_voter()
+            && !self.durability.vote_unsynced();
         (is_sole_leader && raft.commit_to_current_term()).then_some(raft.raft_log.committed)
     }
 
@@ -594,9 +527,10 @@ impl Core {
     /// waiting for room in the apply window, or a campaign or a proposal is waiting for entries to
     /// be applied.
     pub fn wants_applied(&self) -> bool {
-        let has_waiting_proposal = !self.conf_changes.is_empty() || self.proposals.has_delayed();
+        let has_waiting_proposal =
+            !self.conf_changes.queue.is_empty() || self.proposals.has_delayed();
         let has_undelivered = self.window.delivered() < self.committable();
-        self.campaign_wanted || has_waiting_proposal || has_undelivered
+        self.candidacy.is_campaign_wanted() || has_waiting_proposal || has_undelivered
     }
 
     /// Creates or drops the leader's state, after anything that can change the role.
@@ -614,7 +548,7 @@ impl Core {
 
     /// Returns whether the log must not grow until the disk has caught up.
     fn is_backlogged(&self) -> bool {
-        self.unpersisted_bytes >= self.config.max_unpersisted_bytes
+        self.durability.unpersisted_bytes() >= self.config.max_unpersisted_bytes
     }
 
     /// Returns whether this is a single-member cluster, without learners.
@@ -645,12 +579,10 @@ impl Core {
         let is_writing_snapshot = log.applied + 1 < log.first_index();
         let has_stored_commits = log.committed < log.unstable.offset;
         let would_win_unsynced = self.sole_voter() && log.persisted < log.last_index();
-        self.catch_up.is_none() && !is_writing_snapshot && has_stored_commits && !would_win_unsynced
-    }
-
-    /// Returns whether a change of term or vote is not durable yet.
-    fn vote_unsynced(&self) -> bool {
-        self.unpersisted.iter().any(|job| job.vote_changed)
+        !self.completeness.is_catching_up()
+            && !is_writing_snapshot
+            && has_stored_commits
+            && !would_win_unsynced
     }
 
     /// Returns the highest index that is both committed and locally durable.
@@ -679,7 +611,7 @@ impl Core {
             self.mark_early_request(&mut message);
             if message.get_msg_type() == eraftpb::MessageType::MsgAppendResponse && !message.reject
             {
-                self.acknowledged_term = self.acknowledged_term.max(message.term);
+                self.completeness.acknowledged(message.term);
             }
             let message = translate::message_out(message);
             self.monitor.sending(&message);

@@ -21,6 +21,7 @@
 use raft::eraftpb::{self, MessageType as Type};
 
 use super::Core;
+use crate::Start;
 
 /// Marks the context of a recovering member's read index request. etcd's own contexts are 8 bytes long.
 const CONTEXT_PREFIX: &[u8] = b"incomplete-log";
@@ -31,9 +32,64 @@ const HAS_ALL_ENTRIES: &[u8] = b"two-voters";
 /// Context of a vote request from one of two voters that has an unapplied conf change.
 const MAY_LACK_ENTRIES: &[u8] = b"two-voters-changing";
 
+/// What this member knows about entries that it has acknowledged and may have lost.
+#[derive(Debug)]
+pub(super) struct Completeness {
+    source: Source,
+    /// The term whose leader counts on entries that this member has lost.
+    pub lost_in_term: Option<u64>,
+    /// Set while the member recovers from an incomplete log.
+    catch_up: Option<CatchUp>,
+}
+
+/// Where the log comes from.
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    /// It is not checked for being an old copy.
+    Trusted,
+    /// See [`Start::may_be_old_copy`].
+    MaybeOldCopy {
+        /// The last term in which this copy can have been acknowledged.
+        acknowledged_term: u64,
+    },
+}
+
+impl Completeness {
+    pub fn new(start: &Start, seed: u64) -> Self {
+        let acknowledged_term = if start.incomplete_log {
+            0
+        } else {
+            start.hard_state.term
+        };
+        let source = if start.may_be_old_copy {
+            Source::MaybeOldCopy { acknowledged_term }
+        } else {
+            Source::Trusted
+        };
+        let recover = || CatchUp::new(start.conf_index, None, seed);
+        Self {
+            source,
+            lost_in_term: None,
+            catch_up: start.incomplete_log.then(recover),
+        }
+    }
+
+    /// Returns whether the member recovers from an incomplete log.
+    pub fn is_catching_up(&self) -> bool {
+        self.catch_up.is_some()
+    }
+
+    /// Notes that this member acknowledges an append of `term`.
+    pub fn acknowledged(&mut self, term: u64) {
+        if let Source::MaybeOldCopy { acknowledged_term } = &mut self.source {
+            *acknowledged_term = term.max(*acknowledged_term);
+        }
+    }
+}
+
 /// State of the recovery.
 #[derive(Debug)]
-pub(super) struct CatchUp {
+struct CatchUp {
     /// Index of the last entry in the database.
     database_index: u64,
     /// The other one of two voters, if it has revealed the old copy. It gets a vote even if its request
@@ -56,7 +112,7 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub fn new(database_index: u64, other_voter: Option<u64>, seed: u64) -> Self {
+    fn new(database_index: u64, other_voter: Option<u64>, seed: u64) -> Self {
         Self {
             database_index,
             other_voter,
@@ -98,7 +154,7 @@ pub(super) fn is_recovery_request(context: &[u8]) -> bool {
 impl Core {
     /// Ends the recovery: the member votes and campaigns again.
     pub fn resume_voting(&mut self) {
-        self.catch_up = None;
+        self.completeness.catch_up = None;
     }
 
     /// Returns the highest index that a heartbeat of `term` can commit, unless entries were lost.
@@ -107,23 +163,24 @@ impl Core {
     /// earlier term may be long enough, but end in entries that the leader has since replaced.
     pub(super) fn max_commit_from(&self, term: u64) -> u64 {
         let log = &self.node.raft.raft_log;
-        if self.may_be_old_copy && term > self.acknowledged_term {
-            log.committed
-        } else {
-            log.last_index()
+        match self.completeness.source {
+            Source::MaybeOldCopy { acknowledged_term } if term > acknowledged_term => log.committed,
+            Source::MaybeOldCopy { .. } | Source::Trusted => log.last_index(),
         }
     }
 
     /// Starts the recovery, because a heartbeat of `leader` has revealed that the log is an old copy.
     pub(super) fn on_lost_entries(&mut self, leader: u64) {
-        if !self.may_be_old_copy || self.catch_up.is_some() {
+        let is_trusted = matches!(self.completeness.source, Source::Trusted);
+        if is_trusted || self.completeness.is_catching_up() {
             return;
         }
         let voters = self.conf_state().voters;
         let own = self.config.id;
         let other_voter = (voters == [own, leader] || voters == [leader, own]).then_some(leader);
         self.node.become_leaderless();
-        self.catch_up = Some(CatchUp::new(self.committed(), other_voter, self.rng.bits()));
+        self.completeness.catch_up =
+            Some(CatchUp::new(self.committed(), other_voter, self.rng.bits()));
         self.out.is_log_incomplete = true;
     }
 
@@ -131,7 +188,7 @@ impl Core {
     pub(super) fn admit_while_catching_up(&mut self, message: &eraftpb::Message) -> bool {
         // Members that were restored in turn have heard the old leader, but now form a new cluster.
         let is_restored_alike = message.log_term == 1 && self.restored_at() == Some(message.index);
-        let Some(state) = &mut self.catch_up else {
+        let Some(state) = &mut self.completeness.catch_up else {
             return true;
         };
         let is_current = message.term >= self.node.raft.term;
@@ -197,7 +254,7 @@ impl Core {
 
     /// During a recovery, returns the last index of a log that is still as a restore has left it.
     fn restored_at(&self) -> Option<u64> {
-        let database_index = self.catch_up.as_ref()?.database_index;
+        let database_index = self.completeness.catch_up.as_ref()?.database_index;
         let last = self.last_position();
         let (first, _) = self.log_range();
         (last.term == 1 && first > last.index && database_index <= last.index).then_some(last.index)
@@ -210,7 +267,7 @@ impl Core {
         let is_alone = self
             .restored_at()
             .is_some_and(|index| heartbeat.commit > index);
-        let Some(state) = &mut self.catch_up else {
+        let Some(state) = &mut self.completeness.catch_up else {
             return false;
         };
         if is_alone && !state.reported {
@@ -225,6 +282,7 @@ impl Core {
 
     fn request_confirmation(&mut self, leader: u64) {
         let Some(state) = self
+            .completeness
             .catch_up
             .as_mut()
             .filter(|s| self.ticks >= s.next_request_at)
@@ -247,7 +305,7 @@ impl Core {
 
     fn handle_confirmation(&mut self, response: &eraftpb::Message) {
         let context = response.entries.first().map(|entry| &entry.data[..]);
-        let Some(state) = self.catch_up.as_mut() else {
+        let Some(state) = self.completeness.catch_up.as_mut() else {
             return;
         };
         if context != Some(&state.context[..]) {
@@ -273,14 +331,19 @@ impl Core {
 
     /// Runs the recovery timers, which replace Raft's election timer.
     pub(super) fn tick_catch_up(&mut self) {
-        let Some(state) = self.catch_up.as_mut().filter(|state| state.confirmed) else {
+        let Some(state) = self
+            .completeness
+            .catch_up
+            .as_mut()
+            .filter(|state| state.confirmed)
+        else {
             return;
         };
         let timeout = u64::from(self.config.election_ticks);
         if self.node.raft.leader_id != 0 && self.ticks - state.heard_at > 2 * timeout {
             self.node.become_leaderless();
         }
-        let Some(term) = self.lost_in_term else {
+        let Some(term) = self.completeness.lost_in_term else {
             state.lost_since = None;
             return;
         };
@@ -294,7 +357,7 @@ impl Core {
                 "the leader counts on entries that this member has lost; forcing a new term"
             );
             self.node.leave_term(term);
-            self.lost_in_term = None;
+            self.completeness.lost_in_term = None;
             state.lost_since = None;
         }
     }

@@ -46,7 +46,9 @@ impl Core {
         self.node.mut_store().evict(committable, max_bytes);
         if self.log_bytes() > SINGLE_MEMBER_TAIL_BYTES && self.is_single_member() {
             let applied = self.window.applied().min(committable);
-            (self.node.mut_store()).evict(applied, SINGLE_MEMBER_TAIL_BYTES);
+            self.node
+                .mut_store()
+                .evict(applied, SINGLE_MEMBER_TAIL_BYTES);
         }
     }
 
@@ -92,7 +94,10 @@ impl Core {
         let base = log.first() - 1;
         // A member that has acknowledged nothing in this term needs the term's first entry.
         let is_retained = |id| self.leader.iter().any(|it| it.retained.contains_key(id));
-        let is_unknown = (raft.prs().iter()).any(|(id, it)| it.matched == 0 && !is_retained(id));
+        let is_unknown = raft
+            .prs()
+            .iter()
+            .any(|(id, it)| it.matched == 0 && !is_retained(id));
         let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
         let known = matched.chain(self.retained_after());
         let unknown = (is_unknown && log.term_at(base) < Some(raft.term)).then_some(base);
@@ -115,7 +120,9 @@ impl Core {
         };
         let index = snapshot.metadata.index;
         let first = self.node.store().first();
-        let earlier = (leader.retained.get(&message.to))
+        let earlier = leader
+            .retained
+            .get(&message.to)
             .filter(|it| it.snapshots < MAX_OVERLAPPING_SNAPSHOTS && it.after + 1 >= first);
         let retention = Retention {
             after: earlier.map_or(index, |it| it.after.min(index)),
@@ -133,7 +140,10 @@ impl Core {
         };
         let raft = &self.node.raft;
         // Half of the usual entries are a margin for the next delay.
-        let caught_up = (raft.raft_log.applied).saturating_sub(self.config.catchup_entries / 2);
+        let caught_up = raft
+            .raft_log
+            .applied
+            .saturating_sub(self.config.catchup_entries / 2);
         let timeout = self.config.ticks(RETENTION_TIMEOUT);
         leader.retained.retain(|id, retention| {
             let Some(progress) = raft.prs().get(*id) else {

@@ -23,8 +23,9 @@ impl Core {
                 return;
             }
             if log.is_evicted(low) {
-                if matches!(self.read_back, ReadBack::AllowedFrom(tick) if self.ticks >= tick) {
-                    self.read_back = ReadBack::InFlight;
+                if matches!(self.read_backs.for_apply, ReadBack::AllowedFrom(tick) if self.ticks >= tick)
+                {
+                    self.read_backs.for_apply = ReadBack::InFlight;
                     self.out.log_reads.push(LogRead {
                         member: self.config.id,
                         indexes: low..(low + max_entries as u64).min(log.evicted_to() + 1),
@@ -55,9 +56,9 @@ impl Core {
         if read.member != self.config.id {
             return self.send_read_back(read, entries);
         }
-        self.read_back = ReadBack::AllowedFrom(self.ticks);
+        self.read_backs.for_apply = ReadBack::AllowedFrom(self.ticks);
         if entries.is_empty() {
-            self.read_back = ReadBack::AllowedFrom(self.ticks + self.timeouts(1));
+            self.read_backs.for_apply = ReadBack::AllowedFrom(self.ticks + self.timeouts(1));
         } else if read.indexes.start == self.window.delivered() + 1 {
             self.deliver(&entries);
         }

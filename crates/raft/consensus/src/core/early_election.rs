@@ -81,20 +81,6 @@ impl Core {
             .is_some_and(|it| self.ticks - it.at <= self.timeouts(1))
     }
 
-    /// Returns whether this member has a leader, or has just given it up for an early election or a
-    /// leadership transfer. etcd holds no early election and makes fewer transfers, so it would often
-    /// still name the old leader.
-    pub fn has_or_expects_leader(&self) -> bool {
-        self.leadership.leader != raft::INVALID_ID || self.ticks < self.expects_leader_until
-    }
-
-    /// Expects the successor of a leader that hands over, for the longest randomized election timeout.
-    pub(super) fn expect_successor(&mut self) {
-        if self.leadership.leader != raft::INVALID_ID {
-            self.expects_leader_until = self.ticks + self.timeouts(2);
-        }
-    }
-
     /// Acts on [`Self::report_down`], once no Ready is pending. Returns whether it did.
     pub(super) fn start_early_election(&mut self) -> bool {
         let raft = &self.node.raft;
@@ -102,7 +88,7 @@ impl Core {
         if reported != Some(raft.leader_id) || raft.state != StateRole::Follower {
             return false;
         }
-        let may_vote = raft.promotable() && self.catch_up.is_none();
+        let may_vote = raft.promotable() && !self.completeness.is_catching_up();
         if !may_vote || !self.is_dispensable() {
             return false;
         }
@@ -115,8 +101,9 @@ impl Core {
             term: raft.term,
             at: self.ticks,
         });
-        let until_timeout = self.election_timeout.saturating_sub(raft.election_elapsed);
-        self.expects_leader_until = self.ticks + until_timeout as u64;
+        let until_timeout = self.timer.remaining(raft.election_elapsed);
+        self.succession
+            .expect_leader_until(self.ticks + until_timeout);
         // The election timer keeps running, in case the other voters wait for theirs.
         self.node.forget_leader();
         let best = self.best_request().cloned();
@@ -127,7 +114,9 @@ impl Core {
                 Err(error) => tracing::debug!(target: "raft", %error, "campaign refused"),
             }
         }
-        if let Some(request) = best.filter(|_| self.node.raft.state == StateRole::Follower) {
+        if let Some(request) = best
+            && self.node.raft.state == StateRole::Follower
+        {
             self.step_raft(request);
         }
         self.redraw_election_timeout();

@@ -143,10 +143,10 @@ impl Core {
             if room == 0 || *id == self.config.id || !log.is_evicted(progress.next_idx) {
                 continue;
             }
-            let deadline = self.read_deadlines.get(id).copied();
+            let deadline = self.read_backs.deadlines.get(id).copied();
             if deadline.is_none() {
                 let timeout = READ_TIMEOUTS * u64::from(self.config.election_ticks);
-                self.read_deadlines.insert(*id, self.ticks + timeout);
+                self.read_backs.deadlines.insert(*id, self.ticks + timeout);
                 // The entries wait in memory, so the limits are those of a read for the apply thread.
                 let bytes = room.saturating_mul(self.config.max_size_per_message as usize);
                 let end = progress.next_idx + self.config.max_applying_entries as u64;
@@ -168,7 +168,7 @@ impl Core {
 
     /// Sends a follower the entries that were read for it, or a snapshot if the WAL has none.
     pub(super) fn send_read_back(&mut self, read: &LogRead, entries: Vec<eraftpb::Entry>) {
-        self.read_deadlines.remove(&read.member);
+        self.read_backs.deadlines.remove(&read.member);
         if entries.is_empty() {
             self.give_up_on_entry(read.member, read.indexes.start);
         } else {

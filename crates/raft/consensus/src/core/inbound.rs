@@ -22,9 +22,7 @@ impl Core {
         if self.is_from_outdated_stranger(&message) {
             return Ok(());
         }
-        if Some(message.from) == self.unreachable_leader {
-            self.unreachable_leader = None;
-        }
+        self.forwarding.heard(message.from);
         if !self.admit_while_catching_up(&message) {
             return Ok(());
         }
@@ -133,7 +131,7 @@ impl Core {
             let queue = if entry.entry_type == eraftpb::EntryType::EntryNormal {
                 &mut self.proposals
             } else {
-                &mut self.conf_changes
+                &mut self.conf_changes.queue
             };
             // Overflow is dropped, like a lost message.
             let _ = queue.push(Origin::Forwarded, entry, self.ticks);
@@ -175,7 +173,9 @@ impl Core {
     fn confirms_leader(&self, member: u64) -> bool {
         let raft = &self.node.raft;
         let both = [self.config.id, member].into_iter().collect();
-        raft.commit_to_current_term() && !self.vote_unsynced() && raft.prs().has_quorum(&both)
+        raft.commit_to_current_term()
+            && !self.durability.vote_unsynced()
+            && raft.prs().has_quorum(&both)
     }
 
     /// Rejects an append if this member is backlogged, if it builds on lost entries, or if it
@@ -189,7 +189,7 @@ impl Core {
         // append again.
         let commit = message.index;
         let last = log.last_index();
-        if Some(message.term) == self.lost_in_term && commit > last {
+        if Some(message.term) == self.completeness.lost_in_term && commit > last {
             return Err(StepError::LostLog { commit, last });
         }
         let already_committed = message
@@ -214,10 +214,10 @@ impl Core {
         let commit = message.commit;
         let last = self.max_commit_from(message.term);
         if commit <= last {
-            self.lost_in_term = None;
+            self.completeness.lost_in_term = None;
             return Ok(());
         }
-        self.lost_in_term = Some(message.term);
+        self.completeness.lost_in_term = Some(message.term);
         self.on_lost_entries(message.from);
         Err(StepError::LostLog { commit, last })
     }
@@ -243,7 +243,7 @@ impl Core {
         let raft = &self.node.raft;
         let candidate = matches!(raft.state, StateRole::Candidate | StateRole::PreCandidate);
         let is_unsynced =
-            raft.raft_log.persisted < raft.raft_log.last_index() || self.vote_unsynced();
+            raft.raft_log.persisted < raft.raft_log.last_index() || self.durability.vote_unsynced();
         let is_too_early = raft.state == StateRole::Candidate && is_unsynced;
         let is_ineligible = candidate && !raft.promotable();
         if is_too_early || is_ineligible {
@@ -259,7 +259,7 @@ impl Core {
             let (granted, rejected, _) = tracker.tally_votes();
             transitions::log_votes(self.config.id, pre, from, term, granted, rejected);
         } else if !pre && raft.state == StateRole::PreCandidate {
-            self.note_late_vote();
+            self.candidacy.note_late_vote(self.ticks);
         }
         self.step_raft(message);
     }

@@ -27,9 +27,8 @@ impl Core {
             "the offered snapshot leaves a gap"
         );
         debug_assert!(self.window.delivered() <= raft.committed);
-        debug_assert_eq!(self.hard_state.term, self.node.raft.term);
-        debug_assert_eq!(self.hard_state.vote, self.node.raft.vote);
-        debug_assert!(self.hard_state.commit <= raft.committed);
-        debug_assert!(!self.unpersisted.is_empty() || self.unpersisted_bytes == 0);
+        debug_assert_eq!(self.hard_state().term, self.node.raft.term);
+        debug_assert_eq!(self.hard_state().vote, self.node.raft.vote);
+        debug_assert!(self.hard_state().commit <= raft.committed);
     }
 }

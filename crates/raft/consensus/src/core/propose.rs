@@ -7,12 +7,59 @@ use membership::{Link, Reconfiguration, Voter};
 use raft::{StateRole, eraftpb};
 
 use super::{Core, Doubt};
-use crate::proposals::Origin;
+use crate::proposals::{Origin, Proposals};
 use crate::{Gate, Handoff, Position, Proposal, translate};
 
 /// Maximum size of several proposals in one message to the leader, which hears nothing from this
 /// follower until the whole message has arrived.
 const MAX_FORWARDED_BYTES: u64 = 64 << 10;
+
+/// What keeps a follower from forwarding proposals to its leader.
+#[derive(Debug, Default)]
+pub(super) struct Forwarding {
+    /// The tick before which nothing is forwarded; see [`Core::resumed`].
+    delayed_until: u64,
+    /// A leader that was reported as unreachable and has sent nothing since.
+    unreachable_leader: Option<u64>,
+}
+
+impl Forwarding {
+    /// Holds the proposals for `leader` until it is heard again.
+    pub fn lost(&mut self, leader: u64) {
+        self.unreachable_leader = Some(leader);
+    }
+
+    /// Notes a message from `member`.
+    pub fn heard(&mut self, member: u64) {
+        self.unreachable_leader.take_if(|leader| *leader == member);
+    }
+
+    /// A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
+    fn is_open(&self, leader: u64, now: u64) -> bool {
+        leader != 0 && Some(leader) != self.unreachable_leader && now >= self.delayed_until
+    }
+}
+
+/// Proposed conf changes. A leader accepts one at a time.
+pub(super) struct ConfChanges {
+    pub queue: Proposals,
+    /// Set from the first poll that leaves a change in the queue, until one leaves it empty.
+    hold: Option<Hold>,
+}
+
+/// The circumstances under which conf changes have been held.
+struct Hold {
+    /// The voters when the oldest of the changes was queued.
+    voters: BTreeSet<u64>,
+    /// The term in which this member, as the leader, has held them back for an earlier change.
+    overlap_term: Option<u64>,
+}
+
+impl ConfChanges {
+    pub fn new(queue: Proposals) -> Self {
+        Self { queue, hold: None }
+    }
+}
 
 impl Core {
     /// Lets `gate` delay proposals, forwarded ones too, while this member leads. Every poll offers them
@@ -67,7 +114,7 @@ impl Core {
             data: prost::Message::encode_to_vec(change).into(),
         });
         let origin = Origin::Local(change.id, handoff);
-        let pushed = self.conf_changes.push(origin, entry, self.ticks);
+        let pushed = self.conf_changes.queue.push(origin, entry, self.ticks);
         if pushed.is_err() {
             self.out.dropped.push(change.id);
         }
@@ -75,15 +122,15 @@ impl Core {
 
     /// Returns whether any proposal or conf change is held.
     pub fn holds_proposals(&self) -> bool {
-        !self.proposals.is_empty() || !self.conf_changes.is_empty()
+        !self.proposals.is_empty() || !self.conf_changes.queue.is_empty()
     }
 
     /// Reports that the process has resumed from a pause. The callers of held proposals may have left
     /// meanwhile, and get the overdue tick and a whole further one to withdraw them.
     pub fn resumed(&mut self) {
         // A delay is never extended, so a process whose ticks are all late still makes progress.
-        if self.ticks >= self.forward_at {
-            self.forward_at = self.ticks + 2;
+        if self.ticks >= self.forwarding.delayed_until {
+            self.forwarding.delayed_until = self.ticks + 2;
         }
     }
 
@@ -113,26 +160,6 @@ impl Core {
         }
     }
 
-    /// Returns the last term that is known to have begun with a leadership transfer, or 0.
-    pub fn transfer_term(&self) -> u64 {
-        self.transfer_term
-    }
-
-    /// Records the leadership transfer that `message` reveals, if any.
-    pub(super) fn note_transfer(&mut self, message: &eraftpb::Message) {
-        let term = match message.get_msg_type() {
-            eraftpb::MessageType::MsgTimeoutNow => message.term.saturating_add(1),
-            eraftpb::MessageType::MsgRequestVote if message.context == raft::CAMPAIGN_TRANSFER => {
-                message.term
-            }
-            _ => return,
-        };
-        if term > self.transfer_term {
-            self.transfer_term = term;
-            self.expect_successor();
-        }
-    }
-
     /// Returns whether this member is a leader that may append entries.
     fn can_append(&self) -> bool {
         let raft = &self.node.raft;
@@ -146,17 +173,12 @@ impl Core {
         let raft = &self.node.raft;
         match raft.state {
             StateRole::Leader => {
-                let is_confirmed = (self.leader.as_ref()).is_some_and(|it| it.doubt.is_none());
+                let is_confirmed = self.leader.as_ref().is_some_and(|it| it.doubt.is_none());
                 let max_bytes = self.config.max_uncommitted_bytes;
                 let has_room = self.node.store().fits_after(self.committable(), max_bytes);
                 is_confirmed && has_room && self.can_append() && !self.is_backlogged()
             }
-            // A proposal that was sent to a dead leader cannot be repeated, because it may have arrived.
-            StateRole::Follower => {
-                raft.leader_id != 0
-                    && Some(raft.leader_id) != self.unreachable_leader
-                    && self.ticks >= self.forward_at
-            }
+            StateRole::Follower => self.forwarding.is_open(raft.leader_id, self.ticks),
             StateRole::Candidate | StateRole::PreCandidate => false,
         }
     }
@@ -175,25 +197,31 @@ impl Core {
         let term = raft.term;
         let is_leader = raft.state == StateRole::Leader;
         // A successor would not know that it must check them again. They time out, as in etcd.
-        if self.overlap_term.is_some_and(|it| it != term || !is_leader) {
-            self.conf_changes.clear(&mut self.out.dropped);
+        let overlap_term = self
+            .conf_changes
+            .hold
+            .as_ref()
+            .and_then(|it| it.overlap_term);
+        if overlap_term.is_some_and(|it| it != term || !is_leader) {
+            self.conf_changes.queue.clear(&mut self.out.dropped);
         }
-        while !self.conf_changes.is_empty() && self.can_propose_change() {
-            let mut one = self.conf_changes.take(0, term);
+        while !self.conf_changes.queue.is_empty() && self.can_propose_change() {
+            let mut one = self.conf_changes.queue.take(0, term);
             one.retain(|entry| !self.has_become_unsafe(entry));
             self.propose_entries(one);
         }
-        if self.conf_changes.is_empty() {
-            self.voters_at_hold = None;
-            self.overlap_term = None;
+        if self.conf_changes.queue.is_empty() {
+            self.conf_changes.hold = None;
             return;
         }
-        if self.voters_at_hold.is_none() {
-            self.voters_at_hold = Some(self.voter_set());
-        }
+        let mut hold = self.conf_changes.hold.take().unwrap_or_else(|| Hold {
+            voters: self.voter_set(),
+            overlap_term: None,
+        });
         if is_leader && self.node.raft.has_pending_conf() {
-            self.overlap_term = Some(term);
+            hold.overlap_term = Some(term);
         }
+        self.conf_changes.hold = Some(hold);
     }
 
     /// Steps the held proposals in batches, one append per batch.
@@ -227,7 +255,8 @@ impl Core {
     fn has_become_unsafe(&self, entry: &eraftpb::Entry) -> bool {
         let raft = &self.node.raft;
         let voters = self.voter_set();
-        let is_outdated = self.voters_at_hold.as_ref().is_some_and(|it| *it != voters);
+        let hold = self.conf_changes.hold.as_ref();
+        let is_outdated = hold.is_some_and(|it| it.voters != voters);
         if raft.state != StateRole::Leader || !is_outdated {
             return false;
         }

@@ -24,7 +24,7 @@ impl Core {
             config: &self.config,
             now: self.ticks,
             applied: self.window.applied(),
-            vote_unsynced: self.vote_unsynced(),
+            vote_unsynced: self.durability.vote_unsynced(),
         }
     }
 
@@ -68,7 +68,7 @@ impl Core {
 
     /// Returns whether another voter would probably be a better leader.
     pub(super) fn is_unfit_to_lead(&self) -> bool {
-        self.avoids_leadership || self.monitor.is_unfit_to_lead(&self.view())
+        self.candidacy.avoids_leadership() || self.monitor.is_unfit_to_lead(&self.view())
     }
 
     /// Returns whether the other voters can form a quorum.

@@ -10,56 +10,60 @@
 use raft::StateRole;
 
 use super::Core;
+use crate::Leadership;
 
 /// Maximum extension of a timer, in election timeouts, before the random factor of 1 to 2.
 const MAX_EXTENSION_TIMEOUTS: u64 = 4;
 
 /// The extension of the running timer, in ticks.
 #[derive(Debug, Default)]
-pub(super) struct Extension {
+struct Extension {
     granted: u64,
     used: u64,
 }
 
-/// This member's attempts to be elected, since it last knew a leader.
+/// The running timer, whose ticks `raft` counts.
 #[derive(Debug, Default)]
-pub(super) struct Candidacy {
-    /// The tick at which it last asked for votes.
-    began_at: u64,
-    /// The ticks that the last vote took which arrived too late.
-    late_vote_ticks: u64,
+pub(super) struct Timer {
+    /// The randomized election timeout in ticks.
+    timeout: usize,
+    /// The leadership for which that timeout was drawn.
+    drawn_for: Option<Leadership>,
+    extension: Extension,
+}
+
+impl Timer {
+    /// Returns the ticks that are left of the election timeout, without any extension.
+    pub fn remaining(&self, elapsed: usize) -> u64 {
+        self.timeout.saturating_sub(elapsed) as u64
+    }
 }
 
 impl Core {
-    /// Notes the response to a vote request of this term that this member no longer waits for.
-    pub(super) fn note_late_vote(&mut self) {
-        self.candidacy.late_vote_ticks = self.ticks - self.candidacy.began_at;
-    }
-
     /// Keeps the next tick from expiring the timer, if slow syncs have extended it.
     pub(super) fn extend_timer(&mut self) {
         let raft = &self.node.raft;
         if raft.election_elapsed == 0 {
-            self.extension = Extension::default();
+            self.timer.extension = Extension::default();
         }
         if raft.leader_id != raft::INVALID_ID {
-            self.candidacy.late_vote_ticks = 0;
+            self.candidacy.forget_late_vote();
         }
         let is_candidate = raft.state == StateRole::Candidate;
-        let mut granted = self.extension.granted;
+        let mut granted = self.timer.extension.granted;
         // A sync that has lasted less than a full tick is not slow.
-        let oldest = self.unpersisted.front();
-        if oldest.is_some_and(|job| self.ticks - job.submitted_at > 1) {
+        let waiting_since = self.durability.waiting_since();
+        if waiting_since.is_some_and(|since| self.ticks - since > 1) {
             // A candidate waits for two syncs in turn: its own vote, then a voter's.
             granted += 1 + u64::from(is_candidate);
         }
         if is_candidate {
-            granted = granted.max(self.candidacy.late_vote_ticks);
+            granted = granted.max(self.candidacy.late_vote_ticks());
         }
         let limit = MAX_EXTENSION_TIMEOUTS * u64::from(self.config.election_ticks);
-        self.extension.granted = granted.min(limit);
-        if self.extension.used < self.extension_ticks() && self.next_tick_gives_up() {
-            self.extension.used += 1;
+        self.timer.extension.granted = granted.min(limit);
+        if self.timer.extension.used < self.extension_ticks() && self.next_tick_gives_up() {
+            self.timer.extension.used += 1;
             self.node.delay_election_timer();
         }
     }
@@ -68,9 +72,9 @@ impl Core {
     /// of each other, so during an election the extension gets the timeout's random factor too.
     fn extension_ticks(&self) -> u64 {
         if self.node.raft.leader_id != raft::INVALID_ID {
-            return self.extension.granted;
+            return self.timer.extension.granted;
         }
-        self.extension.granted * self.election_timeout as u64
+        self.timer.extension.granted * self.timer.timeout as u64
             / u64::from(self.config.election_ticks)
     }
 
@@ -80,7 +84,7 @@ impl Core {
         let raft = &self.node.raft;
         let elapsed = raft.election_elapsed + 1;
         if raft.state != StateRole::Leader {
-            return elapsed >= self.election_timeout;
+            return elapsed >= self.timer.timeout;
         }
         if elapsed < self.config.election_ticks as usize {
             return false;
@@ -100,16 +104,16 @@ impl Core {
         let raft = &self.node.raft;
         let ticks = self.config.election_ticks as usize;
         let leadership = Some(self.current_leadership());
-        if leadership != self.timeout_drawn_for {
+        if leadership != self.timer.drawn_for {
             if raft.state == StateRole::Candidate {
-                self.candidacy.began_at = self.ticks;
+                self.candidacy.begin(self.ticks);
             }
-            self.election_timeout = ticks + self.rng.below(ticks as u64) as usize;
-            self.timeout_drawn_for = leadership;
+            self.timer.timeout = ticks + self.rng.below(ticks as u64) as usize;
+            self.timer.drawn_for = leadership;
         }
         if raft.state == StateRole::Follower && self.is_unfit_to_lead() {
-            self.election_timeout = 2 * ticks;
+            self.timer.timeout = 2 * ticks;
         }
-        self.node.set_election_timeout(self.election_timeout);
+        self.node.set_election_timeout(self.timer.timeout);
     }
 }

@@ -51,7 +51,8 @@ struct Voter {
 
 impl Voter {
     fn is_heard(&self, view: &View) -> bool {
-        (self.quiet).is_some_and(|ticks| ticks <= view.timeouts(EVIDENCE_TIMEOUTS))
+        self.quiet
+            .is_some_and(|ticks| ticks <= view.timeouts(EVIDENCE_TIMEOUTS))
     }
 
     fn responds(&self) -> bool {
