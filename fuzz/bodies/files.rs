@@ -11,7 +11,10 @@ const SEPARATOR: &[u8] = b"\n--\n";
 /// Splits the input into at least one part.
 pub fn split(mut input: &[u8]) -> Vec<&[u8]> {
     let mut parts = Vec::new();
-    while let Some(at) = (input.windows(SEPARATOR.len())).position(|it| it == SEPARATOR) {
+    while let Some(at) = input
+        .windows(SEPARATOR.len())
+        .position(|it| it == SEPARATOR)
+    {
         parts.push(&input[..at]);
         input = &input[at + SEPARATOR.len()..];
     }

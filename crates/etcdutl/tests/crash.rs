@@ -69,7 +69,7 @@ fn save_snapshot(path: &Path) -> Records {
     let config = backend::Config::new(home.path().join("db"));
     let (backend, mut writer) = backend::open(real(), config).unwrap();
     for main in 2..12 {
-        let key = mvcc::Revision::new(main, 0).key(false);
+        let key = mvcc::Revision::new(main, 0).plain_key();
         let pair = RawKv::encode(b"key", 2, main, main - 1, &[b'v'; 700], 0);
         writer.put(Bucket::Key, key, pair.encoded().clone());
         let index = main as u64;
@@ -286,7 +286,7 @@ fn a_restore_into_existing_directories_does_not_write_to_their_parent() {
 /// Advances a member's database beyond its WAL. Returns the resulting records.
 fn advance_database_past_wal(db: &Path) -> Records {
     let (backend, mut writer) = backend::open(real(), backend::Config::new(db)).unwrap();
-    let key = mvcc::Revision::new(100, 0).key(false);
+    let key = mvcc::Revision::new(100, 0).plain_key();
     let pair = RawKv::encode(b"late", 100, 100, 1, b"value", 0);
     writer.put(Bucket::Key, key, pair.encoded().clone());
     writer.end_entry(Position {

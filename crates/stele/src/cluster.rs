@@ -131,7 +131,8 @@ fn member_builders(template: &Builder, ports: &[ReservedPort], dir: &TempDir) ->
         .collect();
     members()
         .map(|(name, [client, peer])| {
-            (template.clone())
+            template
+                .clone()
                 .data_dir(dir.path().join(&name))
                 .set("name", name)
                 .client_urls(&client.url)

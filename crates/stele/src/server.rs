@@ -106,7 +106,10 @@ impl Server {
         };
         let mut config = client::Config::new(secure);
         // A generated certificate names the listen addresses, which may be wildcards.
-        let listens_on_wildcard = (self.addresses().listen_client_urls.iter())
+        let listens_on_wildcard = self
+            .addresses()
+            .listen_client_urls
+            .iter()
             .any(|url| url.starts_with("https://0.0.0.0:"));
         let server_name = if is_generated && listens_on_wildcard {
             "0.0.0.0"

@@ -201,7 +201,11 @@ impl Connection {
         // This fails only if a part is missing, and all three are set.
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
         *request.headers_mut() = headers;
-        let sent = (self.sender.lock().as_mut()).map(|sender| sender.try_send_request(request));
+        let sent = self
+            .sender
+            .lock()
+            .as_mut()
+            .map(|sender| sender.try_send_request(request));
         async {
             let Some(sent) = sent else {
                 return Err(SendFailure {

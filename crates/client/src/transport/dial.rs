@@ -60,7 +60,7 @@ pub(crate) async fn routes(endpoint: &Endpoint, by_proxy: bool) -> Result<Vec<Ro
         Address::Unix(path) => return Ok(vec![Route::Unix(path.clone())]),
         Address::Tcp(address) => address,
     };
-    if let Some(proxy) = HttpProxy::for_address(address).filter(|_| by_proxy) {
+    if by_proxy && let Some(proxy) = HttpProxy::for_address(address) {
         return Ok(vec![Route::Proxy(proxy, address.clone())]);
     }
     match resolve(address).await {

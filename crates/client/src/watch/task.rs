@@ -372,7 +372,9 @@ impl WatchTask {
         };
         // The header of a full catch-up batch is ahead of events that are still to come. Parking
         // causes such batches, and must not make a caller skip events if it resumes from a header.
-        if let Some(header) = response.header.as_mut().filter(|_| entry.was_parked) {
+        if entry.was_parked
+            && let Some(header) = response.header.as_mut()
+        {
             header.revision = reached;
         }
         let may_be_stale = response.watch_id == -1 && reached <= entry.stale_progress;

@@ -290,7 +290,10 @@ async fn read_pages(
 ) -> Result<(), Failure> {
     loop {
         pages.send(&page).await;
-        let Some(last) = page.kvs.last().filter(|_| page.more) else {
+        if !page.more {
+            return Ok(());
+        }
+        let Some(last) = page.kvs.last() else {
             return Ok(());
         };
         // Continue at the smallest key after it.

@@ -63,7 +63,9 @@ impl<'i> Backups<'i> {
             .keys
             .get_or_init(|| Identities::load(&source.identities));
         let reader = Reader {
-            identities: (keys.clone()?).requiring_encryption(source.requires_encryption),
+            identities: keys
+                .clone()?
+                .requiring_encryption(source.requires_encryption),
             store: Location::parse_url_or_path(&source.url)?.open(options),
         };
         let (chosen, branch) = parse_choice(&source.history)?;

@@ -115,7 +115,8 @@ impl Log {
     pub fn term_at(&self, index: u64) -> u64 {
         let run = self.terms.iter().rfind(|run| run.0 <= index);
         let snapshot = Some(self.snapshot()).filter(|it| it.index <= index);
-        (run.map_or(0, |run| run.1)).max(snapshot.map_or(0, |it| it.term))
+        run.map_or(0, |run| run.1)
+            .max(snapshot.map_or(0, |it| it.term))
     }
 
     /// Returns the first index and the term of each run of entries with one term, up to `index`.

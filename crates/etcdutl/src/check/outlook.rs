@@ -20,12 +20,15 @@ impl Inspection {
     fn replay_base(&self) -> Option<&Content> {
         // The database that came with the snapshot may not be installed yet.
         let is_replaced = self.applied() < self.log.snapshot().index && self.file.is_some();
-        (self.content.as_ref()).filter(|_| self.applied() > 0 && !is_replaced)
+        self.content
+            .as_ref()
+            .filter(|_| self.applied() > 0 && !is_replaced)
     }
 
     /// Returns the index after which a start replays the log.
     fn replay_start(&self) -> u64 {
-        (self.replay_base()).map_or(self.log.snapshot().index, |it| it.position.index)
+        self.replay_base()
+            .map_or(self.log.snapshot().index, |it| it.position.index)
     }
 
     /// Returns the membership after entry [`Self::replay_start`].
@@ -204,7 +207,7 @@ impl Inspection {
         // If Stele ran here last, the member has not been serving these keys.
         let is_served = self.is_before_v3() || self.content.is_some() && !self.log.is_tagged;
         match self.v2.as_ref().filter(|_| is_served)?.keys {
-            0 => (self.is_before_v3()).then(|| {
+            0 => self.is_before_v3().then(|| {
                 "creates an empty database, since there are no keys to migrate".to_owned()
             }),
             keys => Some(format!(

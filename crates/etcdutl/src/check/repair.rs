@@ -40,7 +40,10 @@ impl Inspection {
     pub(super) fn is_single_member(&self) -> bool {
         let members = self.cluster().unwrap_or_default().members;
         matches!(&members[..], [only] if only.id == self.log.ids.node_id)
-            && (self.content.iter()).all(|it| it.review.lost_voters.is_empty())
+            && self
+                .content
+                .iter()
+                .all(|it| it.review.lost_voters.is_empty())
     }
 
     /// Replaces the WAL with one that starts at the database's consistent index.

@@ -73,7 +73,7 @@ pub fn scan(database: &Database, revision: i64, out: &mut dyn Write) -> Result<(
         return Ok(());
     };
     let mut cursor = bucket.cursor();
-    let mut item = cursor.seek(Revision::new(revision.max(0), 0).key(false).as_ref())?;
+    let mut item = cursor.seek(Revision::new(revision.max(0), 0).plain_key().as_ref())?;
     while let Some((key, value)) = item {
         print_record(Some(Bucket::Key), key, value.unwrap_or_default(), out)?;
         item = cursor.next()?;

@@ -182,7 +182,7 @@ fn add_keys(
                 .and_then(|expiry| leases.get(&expiry).copied())
                 .unwrap_or(0),
         };
-        bucket.put(at.key(false).as_ref(), &record.encode_to_vec())?;
+        bucket.put(at.plain_key().as_ref(), &record.encode_to_vec())?;
     }
     Ok(Added {
         revisions: (first, at.main),
@@ -331,7 +331,7 @@ mod tests {
         let db = bbolt::Db::open(files::real(), &path, bbolt::Options::default()).unwrap();
         let mut tx = db.write().unwrap();
         let mut meta = tx.create_bucket(Bucket::Meta.name().as_bytes()).unwrap();
-        let compaction = Revision::new(20, 0).key(false);
+        let compaction = Revision::new(20, 0).plain_key();
         meta.put(FINISHED_COMPACTION, compaction.as_ref()).unwrap();
         tx.commit().unwrap();
         db.close().unwrap();

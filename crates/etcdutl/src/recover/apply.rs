@@ -129,11 +129,17 @@ impl Recovery {
         let newer = self.newer().iter().map(|it| it.history.last.revision);
         let revisions = contents.map(crate::check::Content::revision);
         let highest = revisions.chain(backed_up).chain(newer).max().unwrap_or(0);
-        let amount = (self.options.bump).amount(state.revision, highest, clock::now())?;
+        let amount = self
+            .options
+            .bump
+            .amount(state.revision, highest, clock::now())?;
         let revision = bump::add(state.revision, amount)?;
 
         let voted = self.survivors.iter().map(|it| it.log.state.term);
-        let logged = (self.remnants.iter()).map(|it| it.last_term.max(it.applied_term));
+        let logged = self
+            .remnants
+            .iter()
+            .map(|it| it.last_term.max(it.applied_term));
         let term = voted.chain(logged).fold(state.end.term, u64::max);
         Ok(Continuation {
             bump: amount,

@@ -33,7 +33,9 @@ impl Recovery {
     pub(super) fn member_of(&self, survivor: &Inspection) -> Option<Member> {
         let is_only = !survivor.has_wal && survivor.members.len() == 1;
         let mut known = survivor.members.members().chain(self.old_members());
-        (known.find(|it| is_only || it.id == survivor.log.ids.node_id)).map(named)
+        known
+            .find(|it| is_only || it.id == survivor.log.ids.node_id)
+            .map(named)
     }
 
     /// Returns the directory from which the first member comes.
@@ -41,9 +43,15 @@ impl Recovery {
         if let Method::Force(at) | Method::Database(at) = self.method {
             return &self.survivors[at];
         }
-        let known = || (self.survivors.iter()).filter_map(|it| Some((it, self.member_of(it)?)));
+        let known = || {
+            self.survivors
+                .iter()
+                .filter_map(|it| Some((it, self.member_of(it)?)))
+        };
         let named = known().find(|(_, member)| member.name == self.options.identity.name);
-        (named.or_else(|| known().next())).map_or(&self.survivors[0], |(it, _)| it)
+        named
+            .or_else(|| known().next())
+            .map_or(&self.survivors[0], |(it, _)| it)
     }
 
     /// Returns the first member, unless neither the files nor the flags say who it is.
@@ -148,7 +156,9 @@ impl Recovery {
         first.is_learner = false;
         let settings = Settings {
             local_id: first.id,
-            cluster_id: (self.cluster_id()).unwrap_or_else(|| membership::cluster_id(&all_ids)),
+            cluster_id: self
+                .cluster_id()
+                .unwrap_or_else(|| membership::cluster_id(&all_ids)),
             ..self.home().log.settings()
         };
         named.insert(first.id, first);

@@ -42,7 +42,11 @@ impl Recovery {
                     .to_owned(),
             );
         }
-        if (self.set_aside.iter()).any(|it| it.has_lost_entries != Ok(false)) {
+        if self
+            .set_aside
+            .iter()
+            .any(|it| it.has_lost_entries != Ok(false))
+        {
             parts.push("any writes that only the data that was set aside has".to_owned());
         }
         let later = format!("any writes that the lost members took after entry {index}");
@@ -119,7 +123,10 @@ impl Recovery {
                      (to keep them, pass --backup=none)"
                 )
             }));
-            let is_compared = (self.survivors.iter()).any(|it| it.dirs.member == live.member);
+            let is_compared = self
+                .survivors
+                .iter()
+                .any(|it| it.dirs.member == live.member);
             if !is_compared && live.has_database(&RealFs) {
                 let member = live.member.display();
                 parts.push(format!(

@@ -84,7 +84,9 @@ pub(super) fn check_comparable(
     check_clusters(&copies)?;
     check_histories(&copies)?;
     // A fork can contradict the revisions too, but needs other advice than a restore.
-    let mut pairs = (all.iter()).flat_map(|one| all.iter().map(move |other| (one, other)));
+    let mut pairs = all
+        .iter()
+        .flat_map(|one| all.iter().map(move |other| (one, other)));
     if let Some((_, facts)) = pairs.find_map(|(one, other)| missed_change(one, other)) {
         return Err(Error::Other(format!(
             "{facts}; their logs have diverged, as after a recovery or --force-new-cluster, and cannot be merged. Pass only the copies \
@@ -122,7 +124,10 @@ pub(super) fn missed_change(one: &Inspection, other: &Inspection) -> Option<(u64
     let removed = ours.removed().filter(|id| theirs.member(*id).is_some());
     let is_unknown = |id: &u64| theirs.member(*id).is_none() && !theirs.is_removed(*id);
     let added = ours.members().map(|it| it.id).filter(is_unknown);
-    let (index, id) = (removed.chain(added).map(|id| (changed_by(one, id), id))).min()?;
+    let (index, id) = removed
+        .chain(added)
+        .map(|id| (changed_by(one, id), id))
+        .min()?;
     let (verb, state) = if ours.is_removed(id) {
         ("removed", "still has it")
     } else {
@@ -157,7 +162,9 @@ fn changed_by(it: &Inspection, id: u64) -> u64 {
     let mut forks = it.state.forks.iter().filter(|_| is_removed);
     let fork =
         forks.rfind(|fork| fork.removed.contains(&id) && fork.has_happened(&it.members, end));
-    (logged.or(fork.map(|fork| fork.index.saturating_add(1)))).unwrap_or(end)
+    logged
+        .or(fork.map(|fork| fork.index.saturating_add(1)))
+        .unwrap_or(end)
 }
 
 fn check_histories(copies: &[Origin]) -> Result<(), Error> {
@@ -187,7 +194,8 @@ pub(super) fn check_revisions(copies: &[Origin]) -> Result<(), Error> {
     let Some(two) = contradiction else {
         return Ok(());
     };
-    let facts = (two.iter())
+    let facts = two
+        .iter()
         .map(|((at, revision), copy)| format!("{copy} has revision {revision} at entry {at}"));
     Err(restored_since(facts, ", but "))
 }

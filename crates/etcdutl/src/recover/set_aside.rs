@@ -87,7 +87,10 @@ impl Recovery {
         origin::check_clusters(&copies)?;
         // The elections after a fork add entries too, but none that a client could miss.
         let last_write = old.dirs.read_contents(&files::real(), 0).last_write;
-        let pairs = (self.survivors.iter()).flat_map(|it| [(it, &old), (&old, it)]);
+        let pairs = self
+            .survivors
+            .iter()
+            .flat_map(|it| [(it, &old), (&old, it)]);
         let mut missed = pairs.filter_map(|(one, other)| origin::missed_change(one, other));
         if last_write > self.kept.index || missed.any(|(index, _)| index <= last_write) {
             return Ok(true);

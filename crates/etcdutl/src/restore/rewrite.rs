@@ -144,7 +144,7 @@ fn raise_revision(
         "new-latest-revision" = new,
         "bumping latest revision"
     );
-    let key = Revision::new(new, 0).key(false);
+    let key = Revision::new(new, 0).plain_key();
     let key = Bytes::copy_from_slice(key.as_ref());
     records.put(Bucket::Key, &key, Bytes::new());
     tracing::info!(revision = new, "marking revision compacted");

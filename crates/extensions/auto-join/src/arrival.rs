@@ -49,7 +49,12 @@ impl Arrival {
 
     /// Records that the ID of the member in `boot` is in use.
     pub fn confirm(self, boot: &Boot) -> Result<Started, StartError> {
-        let stored = (self.grounds.survey.state.join).filter(|it| it.id == boot.member_id);
+        let stored = self
+            .grounds
+            .survey
+            .state
+            .join
+            .filter(|it| it.id == boot.member_id);
         let is_first_start = stored.as_ref().is_some_and(JoinRecord::is_unused);
         let new = || JoinRecord::new(&self.name, boot.member_id, JoinStage::Started);
         let record = JoinRecord {

@@ -285,7 +285,10 @@ impl Round<'_> {
             return None;
         }
         // A voter that does not respond may know better.
-        let mut others = (view.members.iter()).filter(|it| !it.is_learner && it.id != record.id);
+        let mut others = view
+            .members
+            .iter()
+            .filter(|it| !it.is_learner && it.id != record.id);
         let is_new = others.all(|other| self.views().any(|(_, it)| it.id == other.id));
         Some(self.place_in(view, record.id, !is_new))
     }

@@ -49,7 +49,9 @@ impl Startup {
         } else {
             self.env.status_timeout
         };
-        let responses = (self.ask_all(&question.peers, (timeout, Duration::ZERO), is_enough)).await;
+        let responses = self
+            .ask_all(&question.peers, (timeout, Duration::ZERO), is_enough)
+            .await;
         let obstacle = Obstacle::new(&question.reason, &responses);
         self.grounds.evidence = Evidence {
             statuses: Some(responses.into_iter().map(|it| it.status.ok()).collect()),

@@ -33,7 +33,7 @@ impl Startup {
         let mut objection = Some(Objection::pending("it has not asked its peers yet"));
         // Once this process has asked to join, a removal is meant for it, not for an earlier one.
         let mut previous = None;
-        let mut has_applied = false;
+        let mut has_asked_to_join = false;
         loop {
             if self.await_restore().await {
                 return self.survey();
@@ -65,11 +65,11 @@ impl Startup {
                         cluster_id,
                     },
                 ) => {
-                    has_applied = true;
+                    has_asked_to_join = true;
                     let outcome = self.request_admission(&round, position, cluster_id).await;
                     self.wait(&Obstacle::new(outcome, &responses)).await;
                 }
-                (_, Step::Leave) if has_applied => {
+                (_, Step::Leave) if has_asked_to_join => {
                     self.env.announcement.set(Status::Removed);
                     log_idle();
                     std::future::pending::<()>().await;
@@ -229,7 +229,9 @@ impl Startup {
             record.initial.clone_from(members);
         }
         self.write_record(record)?;
-        let written = (self.dirs).write_forks(self.env.fs.as_ref(), round.forks_of(id));
+        let written = self
+            .dirs
+            .write_forks(self.env.fs.as_ref(), round.forks_of(id));
         written.map_err(|error| failed("record the forks of the cluster", &error))?;
         let id = Hex(id);
         let cluster_id = Hex(cluster_id);

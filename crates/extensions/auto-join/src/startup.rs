@@ -218,7 +218,8 @@ impl Startup {
         let fs = self.env.fs.as_ref();
         let dirs = &self.dirs;
         let marked = dirs.mark_removed(fs, &self.config.name, id);
-        let moved = (marked.and_then(|()| dirs.set_aside(fs, id)))
+        let moved = marked
+            .and_then(|()| dirs.set_aside(fs, id))
             .map_err(|error| failed("set aside the data of a removed member", &error))?;
         tracing::warn!(
             "removed-member-id" = %Hex(id),

@@ -42,9 +42,9 @@ impl Shared {
         let id = Hex(id);
         match self.objection(settings) {
             Some(reason) => Some(format!("member {id} does not write backups: {reason}")),
-            None => {
-                (settings.is_retention_ignored).then(|| format!("member {id}: {SHORT_RETENTION}"))
-            }
+            None => settings
+                .is_retention_ignored
+                .then(|| format!("member {id}: {SHORT_RETENTION}")),
         }
     }
 
@@ -71,7 +71,8 @@ impl Shared {
         if !has_yielded && let Some(error) = &self.copy_error {
             return format!("the last full copy has failed: {error}");
         }
-        (self.misconfiguration(settings, member.id)).unwrap_or_default()
+        self.misconfiguration(settings, member.id)
+            .unwrap_or_default()
     }
 }
 
@@ -118,7 +119,9 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
         if is_overdue && !was_overdue {
             tracing::warn!(age = %GoDuration(age), "the backup is overdue");
         }
-        if let Some(reason) = objection.filter(|_| objection != last_objection) {
+        if let Some(reason) = objection
+            && objection != last_objection
+        {
             tracing::warn!(
                 reason,
                 "not writing backups, because they would not be encrypted"
@@ -130,7 +133,9 @@ pub(super) async fn watch_over(backups: Arc<Backups>) {
         metrics.overdue.set(is_overdue.into());
         metrics.failing.set(is_failing.into());
         metrics.unencrypted.set(objection.is_some().into());
-        (metrics.short_retention).set(settings.is_retention_ignored.into());
+        metrics
+            .short_retention
+            .set(settings.is_retention_ignored.into());
         member.runtime.sleep(CHECK_INTERVAL).await;
     }
 }

@@ -55,7 +55,9 @@ impl Backups {
         let shared = self.shared();
         let marker = Marker {
             lineage: shared.lineage?,
-            stored: (shared.stored).map(|history| (url_id(&shared.status.url), history)),
+            stored: shared
+                .stored
+                .map(|history| (url_id(&shared.status.url), history)),
             is_encrypted: shared.was_encrypted,
             saved_at: shared.age.known(now).map(time),
         };

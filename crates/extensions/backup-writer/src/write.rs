@@ -128,7 +128,10 @@ impl Driver {
                 shared.status.requested > self.round_request,
             )
         };
-        let Some(lineage) = lineage.filter(|_| !self.member.condition().is_quarantined()) else {
+        if self.member.condition().is_quarantined() {
+            return self.stand_by().await;
+        }
+        let Some(lineage) = lineage else {
             return self.stand_by().await;
         };
         self.is_active = true;
@@ -280,7 +283,9 @@ impl Driver {
         }
         // The member may know of no backup, and be unable to add to those in the store.
         let now = self.member.now();
-        if let Some((_, time)) = after.head.filter(|_| shared.age.known(now).is_none()) {
+        if let Some((_, time)) = after.head
+            && shared.age.known(now).is_none()
+        {
             shared.age.note(now, self.backups.wall_time().since(time));
         }
         shared.status.progress = after;
@@ -289,7 +294,9 @@ impl Driver {
         if self.is_active {
             shared.status.is_empty = self.state.is_history_empty;
         }
-        (shared.watchdog).call_ended(self.member.now(), outcome.is_ok());
+        shared
+            .watchdog
+            .call_ended(self.member.now(), outcome.is_ok());
         outcome
     }
 
@@ -386,7 +393,9 @@ impl Driver {
 /// Releases the views that have been held for too long.
 pub(super) fn limit_pins(backups: &Backups) {
     let member = &backups.member;
-    let released = (backups.journal).expire_holds(member.space(), backups.settings.hold);
+    let released = backups
+        .journal
+        .expire_holds(member.space(), backups.settings.hold);
     if !released.is_empty() {
         // The last view of a replaced file unmaps it. If no thread starts, that happens here.
         let _ = member

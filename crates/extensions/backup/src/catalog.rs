@@ -89,12 +89,14 @@ impl History {
         let (mut groups, mut manifests) = groups(store, &format::manifest_dir(id))?;
         let mut pieces = Vec::new();
         let mut count = 0;
-        while let Some(group) = groups.pop_last().filter(|_| count < MIN_END_MANIFESTS) {
+        while count < MIN_END_MANIFESTS
+            && let Some(group) = groups.pop_last()
+        {
             let (listed, data) = group_objects(store, id, group)?;
-            count += (listed
+            count += listed
                 .iter()
-                .filter_map(|object| Name::parse(id, &object.name)))
-            .count();
+                .filter_map(|object| Name::parse(id, &object.name))
+                .count();
             manifests.extend(listed);
             pieces.extend(data);
         }
@@ -140,7 +142,9 @@ impl History {
 
     /// Returns the size of all pieces in bytes.
     pub fn bytes(&self) -> u64 {
-        (self.pieces.iter()).fold(0, |sum, piece| piece.bytes.saturating_add(sum))
+        self.pieces
+            .iter()
+            .fold(0, |sum, piece| piece.bytes.saturating_add(sum))
     }
 
     /// Returns the starts and increments, which form a tree by their predecessors.
@@ -152,7 +156,10 @@ impl History {
 
     /// Returns the complete full copies other than starts, by the ID of their predecessor.
     pub(crate) fn copies_by_predecessor(&self) -> HashMap<Digest, Name> {
-        let copies = (self.entries.iter()).filter(|e| e.is_complete && e.name.kind == Kind::Full);
+        let copies = self
+            .entries
+            .iter()
+            .filter(|e| e.is_complete && e.name.kind == Kind::Full);
         copies.map(|e| (e.name.previous, e.name)).collect()
     }
 

@@ -153,7 +153,9 @@ impl Integrity {
             if findings.generation() != generation {
                 return;
             }
-            if let Some(index) = contradiction.filter(|_| findings.diverged.is_none()) {
+            if let Some(index) = contradiction
+                && findings.diverged.is_none()
+            {
                 let digests = mismatch.as_ref().map(Mismatch::digests);
                 tracing::error!(
                     "last-entry" = index,

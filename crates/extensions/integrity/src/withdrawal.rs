@@ -27,7 +27,9 @@ impl Tally {
 
     /// Returns the differences from a majority of voters that serve and agree with each other.
     fn opposing_majority(&self) -> Option<Vec<Difference>> {
-        let serving = (self.peers.iter())
+        let serving = self
+            .peers
+            .iter()
             .filter(|(_, condition)| matches!(condition, Condition::Healthy | Condition::Degraded));
         let differences: Vec<Difference> = serving.filter_map(|(it, _)| it.difference()).collect();
         let side_of = |one: &Difference| {

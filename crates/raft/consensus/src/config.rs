@@ -204,7 +204,10 @@ impl Start {
             snapshot,
             entries: recovered.entries,
             evicted_to: recovered.discarded_to,
-            applied: (recovered.discarded_to.min(consistent_index)).max(snapshot.index),
+            applied: recovered
+                .discarded_to
+                .min(consistent_index)
+                .max(snapshot.index),
             ..Self::default()
         }
     }

@@ -41,7 +41,9 @@ impl LogReader {
             tracing::error!(index, %error, "failed to read entries back from the WAL");
             Vec::new()
         });
-        let _ = (self.results).push(|queue| queue.entries_read.push((read, entries)));
+        let _ = self
+            .results
+            .push(|queue| queue.entries_read.push((read, entries)));
     }
 
     /// Main function of a reader thread.

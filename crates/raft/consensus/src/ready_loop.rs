@@ -34,7 +34,9 @@ impl ReadyLoop {
     pub fn run(&self) {
         let mut next_tick = self.run_as_owner(Driver::begin);
         while let Some(tick) = next_tick
-            && (self.inbox).wait(Some(tick.saturating_duration_since(Instant::now())))
+            && self
+                .inbox
+                .wait(Some(tick.saturating_duration_since(Instant::now())))
         {
             next_tick = self.run_as_owner(Driver::run_iteration);
         }

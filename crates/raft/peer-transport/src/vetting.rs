@@ -215,12 +215,16 @@ async fn is_foreign_leader(link: &Link, voters: &[Member], verdict: &mut Verdict
         return known;
     }
     let shared = &link.shared;
-    let others = (voters.iter()).filter(|it| it.id != link.id && it.id != shared.config.id);
+    let others = voters
+        .iter()
+        .filter(|it| it.id != link.id && it.id != shared.config.id);
     let urls = others.filter_map(|it| PeerUrl::parse(it.peer_urls.first()?).ok());
     let requests: Vec<_> = urls.map(|url| ask(shared, url)).collect();
     let lists = join_all(requests).await;
-    let knowing =
-        (lists.iter().flatten()).filter(|it| Opinion::of(it, shared.config.id) == Opinion::Knows);
+    let knowing = lists
+        .iter()
+        .flatten()
+        .filter(|it| Opinion::of(it, shared.config.id) == Opinion::Knows);
     let own = voters.iter().filter(|it| it.id == shared.config.id);
     let is_foreign = could_be_quorum(voters, knowing.count() + own.count());
     verdict.may_be_foreign = Some(is_foreign);

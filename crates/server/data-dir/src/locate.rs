@@ -23,7 +23,10 @@ impl DataDir {
     /// the member's `--wal-dir` or the place to which that was moved.
     pub fn locate(dir: &Path, wal_dir: Option<&Path>) -> (Self, Self) {
         let named = Self::for_replacement(dir, wal_dir);
-        let Some((mut root, suffix)) = origin(&named.root).filter(|_| named.is_member_dir()) else {
+        if !named.is_member_dir() {
+            return (named.clone(), named);
+        }
+        let Some((mut root, suffix)) = origin(&named.root) else {
             return (named.clone(), named);
         };
         // A recovery may have renamed a `member` directory that has such data inside it.

@@ -189,7 +189,12 @@ fn auto_join_step(
     Ok(match (survey.is_empty, force) {
         (true, true) => Some(Plan::IgnoreForce("the data directory is empty")),
         // An earlier start was interrupted while it set the data aside.
-        (true, false) => Some((survey.state.removed_id()).map_or(Plan::FindPlace, Plan::SetAside)),
+        (true, false) => Some(
+            survey
+                .state
+                .removed_id()
+                .map_or(Plan::FindPlace, Plan::SetAside),
+        ),
         (false, true) if survey.ids.is_some() => forcing::step(survey, listing, evidence),
         (false, _) => removal::step(survey, listing, evidence)?,
     })
@@ -228,7 +233,9 @@ fn run(survey: &Survey, intent: &Intent, evidence: &Evidence) -> Result<Run, Ref
             (is_old && is_sole_voter && !is_overruled).then_some(Gap::LostVolume)
         }
     };
-    if let Some(reason) = state.diverged.clone().filter(|_| !intent.report_only) {
+    if !intent.report_only
+        && let Some(reason) = state.diverged.clone()
+    {
         return Err(Refusal::Diverged(reason));
     }
     let vote = match state.gap.max(found) {
@@ -261,7 +268,10 @@ fn reveals_old_copy(peer: &View, own: &Membership, survey: &Survey) -> bool {
     let was_forced_alone = forks.any(|it| it.by == local && it.removed.is_empty())
         || survey.record().is_some_and(|it| it.was_forced_alone);
     let is_other = |id| id != 0 && id != local;
-    let has_other_voter = (peer.members.iter()).any(|it| !it.is_learner && is_other(it.id));
+    let has_other_voter = peer
+        .members
+        .iter()
+        .any(|it| !it.is_learner && is_other(it.id));
     is_other(peer.leader) || !was_forced_alone && has_other_voter
 }
 

@@ -148,7 +148,8 @@ impl Renderer {
         match incremental.kind {
             Kind::Message(_) if self.enclosing.len() >= MAX_DEPTH => return Err(Malformed),
             Kind::Message(message) => {
-                (self.enclosing).push(std::mem::replace(level, Level::new(message, length)));
+                self.enclosing
+                    .push(std::mem::replace(level, Level::new(message, length)));
             }
             _ => {
                 out.push_str(if length == 0 { "\"\"" } else { "\"" });
@@ -161,7 +162,9 @@ impl Renderer {
     /// Renders the next part of the `bytes` field that has begun.
     fn continue_value(&mut self, bytes: &[u8], out: &mut String) -> Option<usize> {
         // Base64 pads every part that is not a multiple of three bytes.
-        let part = (bytes.get(..self.value_left)).unwrap_or(&bytes[..bytes.len() / 3 * 3]);
+        let part = bytes
+            .get(..self.value_left)
+            .unwrap_or(&bytes[..bytes.len() / 3 * 3]);
         match &mut self.omitted {
             Some(omitted) => *omitted += part.len().div_ceil(3) * 4,
             None => base64::encode(part, out),

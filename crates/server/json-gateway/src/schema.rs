@@ -82,10 +82,16 @@ impl Schema {
         for file in &files.file {
             descriptor.collect(file.package(), &file.message_type, &file.enum_type);
         }
-        let by_name: HashMap<String, MessageId> = (descriptor.messages.iter().enumerate())
+        let by_name: HashMap<String, MessageId> = descriptor
+            .messages
+            .iter()
+            .enumerate()
             .map(|(at, (name, _))| (name.clone(), MessageId(at)))
             .collect();
-        let enums: HashMap<String, usize> = (descriptor.enums.iter().enumerate())
+        let enums: HashMap<String, usize> = descriptor
+            .enums
+            .iter()
+            .enumerate()
             .map(|(at, (name, _))| (name.clone(), at))
             .collect();
         let messages = descriptor

@@ -38,4 +38,9 @@ pub trait Cluster {
         &self,
         linearizable: bool,
     ) -> impl Future<Output = Result<Vec<pb::Member>, Error>> + Send;
+
+    /// Lists the members as of the last applied entry, without catching up.
+    fn applied_members(&self) -> impl Future<Output = Result<Vec<pb::Member>, Error>> + Send {
+        self.member_list(false)
+    }
 }

@@ -340,7 +340,7 @@ impl Deleter<'_> {
             // `finishedCompactRev` is committed with the last deletions, so the two batch commit
             // failpoints fire between this one and its counterpart.
             failpoint::pass!(compactBeforeSetFinishedCompact);
-            let finished = Revision::new(self.job.revision, 0).key(false);
+            let finished = Revision::new(self.job.revision, 0).plain_key();
             ops.push(Op::Put {
                 bucket: Bucket::Meta,
                 key: Bytes::from_static(FINISHED),

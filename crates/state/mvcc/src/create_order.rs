@@ -58,7 +58,11 @@ impl Order {
             return None;
         }
         let leaves = index.leaves_at(span, at, usize::MAX);
-        let live = || (leaves.entries(span)).filter_map(|it| Some((it.at(at)?.create, it.key())));
+        let live = || {
+            leaves
+                .entries(span)
+                .filter_map(|it| Some((it.at(at)?.create, it.key())))
+        };
         bytes += live().map(|(_, key)| cost(key)).sum::<usize>();
         (bytes <= room).then(|| Self {
             epoch,
@@ -118,7 +122,9 @@ impl Order {
             bound => bound.min(at),
         };
         let oldest = options.min_create_revision.min(newest + 1);
-        let passing = (self.keys).range((oldest, Key::default())..(newest + 1, Key::default()));
+        let passing = self
+            .keys
+            .range((oldest, Key::default())..(newest + 1, Key::default()));
         let mut selected = BTreeSet::new();
         if options.sort_order == SortOrder::Descend {
             // The keys of one transaction stay in key order, so all of them are needed.

@@ -424,7 +424,9 @@ impl Range {
         } else {
             let mut next = Some(self.start.clone());
             let mut flow = ControlFlow::Continue(());
-            while let Some(start) = next.take().filter(|_| flow.is_continue()) {
+            while flow.is_continue()
+                && let Some(start) = next.take()
+            {
                 next = self.step(store, cursor, &start, |key, meta, row| {
                     flow = collector.add(key, meta, row);
                     flow
@@ -449,7 +451,9 @@ impl Range {
                 let mut list = new_list();
                 let mut next = Some(start.clone());
                 let mut left = cursor.left.pairs;
-                while let Some(start) = next.take().filter(|_| left > 0) {
+                while left > 0
+                    && let Some(start) = next.take()
+                {
                     let rows;
                     (rows, next) = self.scan_batch(store, cursor, &start, left, BATCH_BYTES)?;
                     list.extend(&rows);
@@ -492,7 +496,9 @@ impl Range {
         };
         drop(cursor);
         let mut has_found = false;
-        while let Some(start) = next.take().filter(|_| left > 0) {
+        while left > 0
+            && let Some(start) = next.take()
+        {
             let span = self.query(&start).span;
             let Ok(leaves) = self.leaves(store, span) else {
                 break;

@@ -35,7 +35,7 @@ impl Verifier<'_> {
         let epoch = self.0.read().epoch;
         let view = view.with_checked_reads();
         let mut scan = ScanState::default();
-        let start = start.key(false);
+        let start = start.plain_key();
         each_record(&view, start.as_ref(), &|_| true, &mut |key, value| {
             if let Ok((revision, tombstone)) = Revision::parse(key)
                 && visit(revision, tombstone, value).is_break()
@@ -66,7 +66,7 @@ impl Verifier<'_> {
         // The entry that is being applied may have advanced the revision already.
         let mut revision = (self.0.current_revision() - 1).max(1);
         let view = self.0.backend().view();
-        let start = Revision::new(revision, 0).key(false);
+        let start = Revision::new(revision, 0).plain_key();
         view.for_each(Bucket::Key, start.as_ref(), None, &mut |key, _| {
             if let Ok((found, _)) = Revision::parse(key) {
                 revision = found.main;

@@ -46,7 +46,7 @@ impl Collector {
             if malformed.is_some() || self.batch.next <= run.start {
                 break;
             }
-            let [start, end] = [run.start, run.end].map(|main| Revision::new(main, 0).key(false));
+            let [start, end] = [run.start, run.end].map(|main| Revision::new(main, 0).plain_key());
             values.for_each(start.as_ref(), end.as_ref(), &mut |key, value| {
                 self.add(key, value, max_revisions, max_bytes)
                     .unwrap_or_else(|_| {

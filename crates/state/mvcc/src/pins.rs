@@ -160,7 +160,7 @@ impl Hold {
         let holding = self.0.holding.lock();
         let revision = cursor.location().0.revision();
         let view = holding.values(store, self.0.epoch)?.view_until(revision);
-        let record = view.borrow(Bucket::Key, revision.key(false).as_ref())?;
+        let record = view.borrow(Bucket::Key, revision.plain_key().as_ref())?;
         let part = cursor.take(record.unwrap_or_default());
         part.ok_or(Error::CorruptRecord(revision))
     }
@@ -307,7 +307,8 @@ impl Pins {
         };
         self.pin_views(store, slots.iter().filter(needs_records));
         let mut saved = superseded::Builder::default();
-        let (slots, ranges): (Vec<_>, Vec<_>) = (slots.iter())
+        let (slots, ranges): (Vec<_>, Vec<_>) = slots
+            .iter()
             .filter_map(|slot| Some((slot, slot.range.upgrade()?)))
             .filter(|(_, range)| range.find_superseded(store, revision, &mut saved))
             .unzip();

@@ -277,7 +277,9 @@ impl Store {
                 continue;
             };
             for row in chunk.iter().map(|i| &rows[*i]) {
-                if let Some(kv) = row.kv.as_ref().filter(|_| state.cache.wants(row.is_hot)) {
+                if let Some(kv) = row.kv.as_ref()
+                    && state.cache.wants(row.is_hot)
+                {
                     state.cache_value(kv.key_slice(), row.meta.modified, kv);
                 }
             }

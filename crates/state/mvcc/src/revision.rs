@@ -65,6 +65,17 @@ impl Revision {
         }
     }
 
+    /// Returns the bucket key without a tombstone mark: that of a put, and the form in which the
+    /// `meta` bucket stores a revision.
+    pub fn plain_key(self) -> RevisionKey {
+        self.key(false)
+    }
+
+    /// Returns the bucket key of a deletion.
+    pub fn tombstone_key(self) -> RevisionKey {
+        self.key(true)
+    }
+
     /// Parses a bucket key. The flag is true for a tombstone.
     pub fn parse(key: &[u8]) -> Result<(Self, bool), Error> {
         let tombstone = match key.len() {
@@ -99,19 +110,19 @@ mod tests {
     fn keys_have_etcds_bytes() {
         let first = Revision::new(2, 0);
         assert_eq!(
-            first.key(false).as_ref(),
+            first.plain_key().as_ref(),
             b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0"
         );
         assert_eq!(
-            first.key(true).as_ref(),
+            first.tombstone_key().as_ref(),
             b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0t"
         );
         assert_eq!(
-            Revision::parse(first.key(true).as_ref()).unwrap(),
+            Revision::parse(first.tombstone_key().as_ref()).unwrap(),
             (first, true)
         );
         assert_eq!(
-            Revision::parse(first.key(false).as_ref()).unwrap(),
+            Revision::parse(first.plain_key().as_ref()).unwrap(),
             (first, false)
         );
     }

@@ -146,13 +146,13 @@ pub(crate) fn load(
     };
     for chunk in missing.chunks(MAX_VALUES_PER_LOOKUP) {
         if let ([only], ..=MAX_POINT_READS) = (chunk, expected) {
-            let value = values.get(rows[*only].meta.modified.key(false))?;
+            let value = values.get(rows[*only].meta.modified.plain_key())?;
             fill(&mut rows[*only], value);
             continue;
         }
         let keys: Vec<_> = chunk
             .iter()
-            .map(|i| rows[*i].meta.modified.key(false))
+            .map(|i| rows[*i].meta.modified.plain_key())
             .collect();
         let together = || match &view {
             Some(view) => view.get_many(Bucket::Key, &keys),
@@ -181,7 +181,7 @@ fn read_cold(
     rows: &[Row],
     chosen: &[usize],
 ) -> Result<Vec<Option<bytes::Bytes>>, backend::Error> {
-    let record = |i: &usize| (rows[*i].meta.modified.key(false), rows[*i].size());
+    let record = |i: &usize| (rows[*i].meta.modified.plain_key(), rows[*i].size());
     let records: Vec<_> = chosen.iter().map(record).collect();
     let mut unrequested = records.chunks(RECORDS_PER_REQUEST);
     let mut request_next = || {
@@ -226,7 +226,7 @@ fn is_usable(store: &Store, epoch: u64, meta: KeyMeta, stored: Option<&[u8]>) ->
     }
     store
         .corruption()
-        .suspect(epoch, meta.modified.key(false).as_ref());
+        .suspect(epoch, meta.modified.plain_key().as_ref());
     store.config.serve_corrupt && stored.is_some_and(|stored| record::parse(stored).is_ok())
 }
 
@@ -329,7 +329,7 @@ fn each_stored<'r>(
     for row in rows {
         let stored = match (&row.kv, view) {
             (None, Some(view)) => {
-                let stored = view.borrow(Bucket::Key, row.meta.modified.key(false).as_ref())?;
+                let stored = view.borrow(Bucket::Key, row.meta.modified.plain_key().as_ref())?;
                 is_usable(store, epoch, row.meta, stored)
                     .then_some(stored)
                     .flatten()

@@ -75,7 +75,7 @@ impl Scrubber {
         if let Some(offset) = self.offset.take() {
             let first = compacted.max(0);
             let start = first + ((current - first) as f64 * offset) as i64;
-            self.pass.next = Revision::new(start, 0).key(false).as_ref().to_vec();
+            self.pass.next = Revision::new(start, 0).plain_key().as_ref().to_vec();
             self.pass.is_partial = true;
         }
     }

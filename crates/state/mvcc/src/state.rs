@@ -152,7 +152,7 @@ impl ValueSource {
     pub fn view_until(&self, newest: Revision) -> View {
         match self {
             // A tombstone's key sorts after that of a put.
-            Self::Live(backend) => backend.view_until(Bucket::Key, newest.key(true).as_ref()),
+            Self::Live(backend) => backend.view_until(Bucket::Key, newest.tombstone_key().as_ref()),
             Self::Frozen(view) => view.clone(),
         }
     }

@@ -298,8 +298,9 @@ impl Store {
         let locate = |key: &&[u8]| {
             let mut meta = finger.get(key)?.at(at)?;
             if meta.size == 0 {
-                let stored = (self.corruption())
-                    .intact_record(meta.modified.key(false).as_ref(), meta.checksum);
+                let stored = self
+                    .corruption()
+                    .intact_record(meta.modified.plain_key().as_ref(), meta.checksum);
                 meta.size = stored.map_or(0, |record| record.len() as u32);
             }
             (meta.size > 0).then(|| Location::of(meta))

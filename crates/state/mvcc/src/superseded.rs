@@ -84,7 +84,9 @@ pub(crate) struct Table {
 
 impl Table {
     fn inside(&self, span: Span<'_>) -> &[State] {
-        let first = (self.states).partition_point(|state| *state.key < *span.start);
+        let first = self
+            .states
+            .partition_point(|state| *state.key < *span.start);
         let rest = &self.states[first..];
         &rest[..rest.partition_point(|state| span.before_end(&state.key))]
     }
@@ -97,7 +99,8 @@ pub(crate) fn states_at<'t>(
     at: Revision,
 ) -> impl Iterator<Item = (&'t [u8], KeyMeta)> + use<'t> {
     let is_current = move |state: &&State| (state.meta.modified..=state.last_needed).contains(&at);
-    let mut sources: Vec<_> = (tables.iter())
+    let mut sources: Vec<_> = tables
+        .iter()
         .map(|table| table.inside(span).iter().filter(is_current).peekable())
         .collect();
     // Only one compaction removes a state, so no key is in two sources.

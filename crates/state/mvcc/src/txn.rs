@@ -141,7 +141,10 @@ impl<'a> WriteTxn<'a> {
         if row.kv.is_some() {
             return row.kv;
         }
-        let room = (self.room_for_previous.get()).checked_sub(row.meta.size as usize)?;
+        let room = self
+            .room_for_previous
+            .get()
+            .checked_sub(row.meta.size as usize)?;
         if !self.store().sink()?.wants_previous() || !self.backend.backend().fits_in_page_cache() {
             return None;
         }

@@ -146,7 +146,7 @@ impl Writer {
         }
         state.compacted = revision;
         drop(state);
-        let scheduled = Revision::new(revision, 0).key(false);
+        let scheduled = Revision::new(revision, 0).plain_key();
         backend.put(
             Bucket::Meta,
             SCHEDULED,

@@ -105,7 +105,9 @@ impl Store {
                 }
             }
             Change::Update { id, peer_urls } => {
-                if let Some(member) = known(*id).filter(|_| !is_taken(*id, peer_urls)) {
+                if let Some(member) = known(*id)
+                    && !is_taken(*id, peer_urls)
+                {
                     let peer_urls = peer_urls.clone();
                     self.save_raft_attributes(&Member {
                         peer_urls,

@@ -155,7 +155,10 @@ impl Store {
     }
 
     pub(crate) fn set_expiry(&mut self, id: Id, expires: Option<i64>) {
-        let Some(node) = self.nodes.get_mut(&id).filter(|_| id != ROOT) else {
+        if id == ROOT {
+            return;
+        }
+        let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
         if let Some(old) = std::mem::replace(&mut node.expires, expires) {

@@ -38,7 +38,8 @@ struct LargeRevisions {
 
 impl LargeRevisions {
     fn prune(&mut self) {
-        (self.by_revision).retain(|_, (entry, _)| entry.strong_count() > 0);
+        self.by_revision
+            .retain(|_, (entry, _)| entry.strong_count() > 0);
         self.prune_at = 2 * self.by_revision.len();
     }
 }

@@ -223,12 +223,10 @@ impl CatchUp {
                 revisions: vec![entry],
                 next: from + 1,
             }),
-            _ => (self.history).events_since(
-                &self.ranges(),
-                from,
-                MAX_BATCH_REVISIONS,
-                self.max_bytes,
-            ),
+            _ => {
+                self.history
+                    .events_since(&self.ranges(), from, MAX_BATCH_REVISIONS, self.max_bytes)
+            }
         }
     }
 

@@ -528,10 +528,14 @@ impl Dispatcher {
         let Some(stream) = self.streams.get(&stream_id) else {
             return;
         };
-        let mut watchers = (stream.watchers.values()).filter_map(|&it| self.watchers.get(it));
+        let mut watchers = stream
+            .watchers
+            .values()
+            .filter_map(|&it| self.watchers.get(it));
         if watchers.all(|it| !it.is_behind_header || it.state == State::Terminated) {
             let end = WatchItem::new(NO_WATCHER, self.position, Body::Interrupted);
-            (self.wakers).extend(stream.queue.push_ticks(std::iter::once(end)));
+            self.wakers
+                .extend(stream.queue.push_ticks(std::iter::once(end)));
         }
     }
 

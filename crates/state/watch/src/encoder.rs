@@ -248,7 +248,8 @@ impl Encoder {
         self.head.fragment = false;
         let flagged = self.head.encoded_len() + FRAGMENT_FLAG_BYTES;
         let (mut message, has_more) =
-            (self.source).measure(self.position, flagged, self.fragment_bytes);
+            self.source
+                .measure(self.position, flagged, self.fragment_bytes);
         self.head.fragment = has_more;
         message.length -= if has_more { 0 } else { FRAGMENT_FLAG_BYTES };
         self.left = message.events;

@@ -18,7 +18,9 @@ const ADVICE: &str = "members must know each other's ports in advance; set fixed
 /// listen URL, in the order in which the listeners are opened.
 pub(super) fn resolve(config: &Config, chosen: &[u16]) -> Config {
     let mut bound = config.clone();
-    let listeners = (bound.listen_peer_urls.iter_mut())
+    let listeners = bound
+        .listen_peer_urls
+        .iter_mut()
         .chain(&mut bound.listen_client_urls)
         .chain(&mut bound.listen_client_http_urls)
         .chain(&mut bound.listen_metrics_urls);

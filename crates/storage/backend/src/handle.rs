@@ -109,7 +109,7 @@ impl Backend {
         visit: Visitor<'_>,
     ) -> Result<(), Error> {
         let mut layers = self.shared.layers_mut();
-        layers.seal(false);
+        layers.seal();
         let current = layers.current_range(bucket, start, end);
         let view = View::new(layers.frozen().clone(), Some(current));
         drop(layers);
@@ -141,7 +141,7 @@ impl Backend {
     pub fn view(&self) -> View {
         let long_read = self.shared.long_readers.begin();
         let mut layers = self.shared.layers_mut();
-        layers.seal(false);
+        layers.seal();
         View::new(layers.frozen().clone(), None).counted(Some(long_read))
     }
 
@@ -153,7 +153,7 @@ impl Backend {
 
     fn pin_latest(&self, bucket: Bucket) -> View {
         let mut layers = self.shared.layers_mut();
-        layers.seal(false);
+        layers.seal();
         let current = layers.current_range(bucket, b"", None);
         View::new(layers.frozen().clone(), Some(current))
     }

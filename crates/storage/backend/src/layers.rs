@@ -227,7 +227,7 @@ impl Layers {
         let huge = !self.current.layer.is_empty();
         if huge {
             // Seal the changes of earlier entries with their own position before it advances.
-            self.seal(false);
+            self.seal();
         }
         if self.position.is_none_or(|old| position.index > old.index) {
             self.position = Some(position);
@@ -253,7 +253,7 @@ impl Layers {
         );
         let full = self.open.ops() >= self.batch_limit;
         if full {
-            self.seal(false);
+            self.seal();
         }
         self.pending_state(full)
     }
@@ -268,9 +268,18 @@ impl Layers {
         }
     }
 
-    /// Seals the open batch. With `force_position`, also seals an empty batch if entries have
-    /// completed, so that the position reaches the file.
-    pub fn seal(&mut self, force_position: bool) -> PendingState {
+    /// Seals the open batch, unless it is empty.
+    pub fn seal(&mut self) -> PendingState {
+        self.seal_batch(false)
+    }
+
+    /// Seals the open batch, and even an empty one if entries have completed, so that the position
+    /// reaches the file.
+    fn seal_position(&mut self) -> PendingState {
+        self.seal_batch(true)
+    }
+
+    fn seal_batch(&mut self, force_position: bool) -> PendingState {
         let advanced = self.watermark.entry != self.sealed.entry;
         if !self.open.is_empty() || (force_position && advanced) {
             let mut layer = std::mem::take(&mut self.open);
@@ -293,7 +302,7 @@ impl Layers {
     /// is sealed first; otherwise a watermark that counts an entry could become durable before that
     /// entry's position.
     pub fn background(&mut self, layer: Layer) -> Watermark {
-        self.seal(true);
+        self.seal_position();
         debug_assert!(self.open.is_empty() && self.sealed == self.watermark);
         self.watermark.background += 1;
         self.freeze(Batch {
@@ -340,7 +349,7 @@ impl Layers {
     /// Seals the open batch and returns all uncommitted batches. They stay visible and unchanged
     /// until [`Layers::committed`] is called.
     pub fn take(&mut self, force_position: bool) -> (Arc<Frozen>, Watermark) {
-        self.seal(force_position);
+        self.seal_batch(force_position);
         debug_assert!(self.open.is_empty());
         debug_assert!(self.watermark.covers(self.sealed) && self.sealed.covers(self.taken));
         self.taken = self.sealed.max(self.taken);

@@ -122,7 +122,8 @@ impl View {
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let newer = |key| self.current.as_ref()?.get(bucket, key).cloned();
         let keys = keys.iter().map(K::as_ref);
-        (self.frozen).get_many(bucket, keys.map(|key| (key, newer(key))))
+        self.frozen
+            .get_many(bucket, keys.map(|key| (key, newer(key))))
     }
 
     /// Starts the disk reads for [`View::get`] of several keys; see [`bbolt::ReadTx::request`].

@@ -172,7 +172,10 @@ impl Command {
             .commands
             .iter()
             .filter(|command| !command.needs_full_name && command.name().starts_with(word));
-        matches.next().filter(|_| matches.next().is_none())
+        match (matches.next(), matches.next()) {
+            (Some(only), None) => Some(only),
+            _ => None,
+        }
     }
 
     /// Returns the names of all subcommands, in the order of addition.

@@ -161,7 +161,9 @@ impl Program {
             } else {
                 writeln!(err, "Error: {message}")?;
             }
-            if let Some(hint) = hint_for(message).filter(|_| err.is_terminal()) {
+            if let Some(hint) = hint_for(message)
+                && err.is_terminal()
+            {
                 writeln!(err, "{hint}")?;
             }
         }

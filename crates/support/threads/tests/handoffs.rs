@@ -55,7 +55,9 @@ impl<T> StrictMutex<T> {
     }
 
     fn lock(&self) -> StrictGuard<'_, T> {
-        *(self.released).wait_while(self.is_held.lock(), |is_held| *is_held) = true;
+        *self
+            .released
+            .wait_while(self.is_held.lock(), |is_held| *is_held) = true;
         StrictGuard(self.value.lock().ok(), self)
     }
 
@@ -261,7 +263,9 @@ impl Wake for Parker {
 
 impl Parker {
     fn park(&self) {
-        *(self.changed).wait_while(self.is_woken.lock(), |is_woken| !*is_woken) = false;
+        *self
+            .changed
+            .wait_while(self.is_woken.lock(), |is_woken| !*is_woken) = false;
     }
 }
 

@@ -123,7 +123,8 @@ impl Chunker {
             Owner::Shared => rest.len().div_ceil(CHUNK_BYTES),
         };
         let slices = rest.chunks(rest.len().div_ceil(count));
-        (self.chunks).extend(slices.map(|slice| bytes.slice_ref(slice)));
+        self.chunks
+            .extend(slices.map(|slice| bytes.slice_ref(slice)));
     }
 
     fn take_buffer(&mut self) -> Bytes {

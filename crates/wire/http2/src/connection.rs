@@ -392,7 +392,8 @@ impl<S: Service> Connection<S> {
             return Ok(());
         }
         if !matches!(stream.phase, Phase::Sending(_)) {
-            (self.intake).record_data(head.stream, length, self.last_id, self.slots.len());
+            self.intake
+                .record_data(head.stream, length, self.last_id, self.slots.len());
         }
         let consumed = match &stream.inbox {
             Some(inbox) if !data.is_empty() && inbox.is_awaited() => {

@@ -46,7 +46,8 @@ impl Counters {
     }
 
     pub fn record_data(&self, stream: u32, length: usize, newest_stream: u32, calls: usize) {
-        (self.bytes).store(self.bytes.load(Relaxed) + length as u64, Relaxed);
+        self.bytes
+            .store(self.bytes.load(Relaxed) + length as u64, Relaxed);
         self.last_stream.store(stream, Relaxed);
         self.newest_stream.store(newest_stream, Relaxed);
         self.calls.store(calls, Relaxed);

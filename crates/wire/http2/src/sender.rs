@@ -217,7 +217,8 @@ impl Sender {
             }
             self.send_delayed_headers(stream.id, sending);
             let payload = &self.inline;
-            (self.output).frame(kind::DATA, 0, stream.id, |out| out.extend(payload));
+            self.output
+                .frame(kind::DATA, 0, stream.id, |out| out.extend(payload));
             stream.send_balance -= self.inline.len() as i64;
             self.data_sent(self.inline.len());
             self.trace.sent(kind::DATA, 0, stream.id);
@@ -440,8 +441,10 @@ impl Sender {
             return Some(Sending::new(body, Some(headers)));
         }
         self.scratch.clear();
-        (self.encoder).headers(parts.status, &parts.headers, &mut self.scratch);
-        (self.encoder).static_fields(constant.unwrap_or_default(), &mut self.scratch);
+        self.encoder
+            .headers(parts.status, &parts.headers, &mut self.scratch);
+        self.encoder
+            .static_fields(constant.unwrap_or_default(), &mut self.scratch);
         self.header_frames(stream, end);
         (!end).then(|| Sending::new(body, None))
     }

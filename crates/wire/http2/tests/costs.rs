@@ -223,7 +223,8 @@ impl Connection {
             serving,
             traffic,
             streams: 0,
-            runtime: (tokio::runtime::Builder::new_current_thread().enable_time())
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_time()
                 .build()
                 .unwrap(),
         };

@@ -192,7 +192,9 @@ impl HalfCloseDetector {
             }
         }
         let is_in_doubt = self.timeout.is_some() || !self.read_ahead.is_empty();
-        (self.activity.may_have_left).store(is_in_doubt, Ordering::Relaxed);
+        self.activity
+            .may_have_left
+            .store(is_in_doubt, Ordering::Relaxed);
         let Some(timeout) = &mut self.timeout else {
             return Ok(());
         };

@@ -60,7 +60,9 @@ impl<B: Body + Unpin> Body for PacedBody<B> {
         if let Some(Ok(frame)) = &next
             && let Some(data) = frame.data_ref()
         {
-            (self.unflushed.0).fetch_add(data.remaining(), Ordering::Relaxed);
+            self.unflushed
+                .0
+                .fetch_add(data.remaining(), Ordering::Relaxed);
         }
         Poll::Ready(next)
     }

@@ -333,7 +333,10 @@ pub fn judge(scenario: &Scenario, pairs: &[Pair]) -> Verdict {
 /// After a fault, random election timeouts can decide whether a lease is lost. Without a fault they
 /// cannot, so a loss that etcd never has is a finding as soon as it occurs twice.
 fn ignored_runs(scenario: &Scenario, harm: Harm, etcd: f64) -> usize {
-    let is_calm = (scenario.faults.iter()).all(|it| it.kind == FaultKind::RollingRestart);
+    let is_calm = scenario
+        .faults
+        .iter()
+        .all(|it| it.kind == FaultKind::RollingRestart);
     if harm == Harm::LostLeases && etcd == 0.0 && is_calm {
         REPETITIONS - 2
     } else {

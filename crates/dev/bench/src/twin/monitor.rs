@@ -101,7 +101,9 @@ impl<'a> Monitor<'a> {
                 sleep(RESTART_DELAY).await;
                 self.members.release(index).await;
             }
-            if let Some(pid) = member.pid().filter(|_| member.is_replaced.get()) {
+            if let Some(pid) = member.pid()
+                && member.is_replaced.get()
+            {
                 self.heap_bytes.update(|it| it.max(heap::current(pid)));
             }
             sleep(PROCESS_INTERVAL).await;

@@ -95,7 +95,10 @@ impl Watcher {
         let response = stream.next(timeout).await?;
         let mut events = response.iter().flat_map(|response| &response.events);
         let change = events.find(|event| event.kv.as_ref().is_some_and(|kv| kv.version() != 1));
-        let Some(change) = change.filter(|_| self.is_stream_new) else {
+        if !self.is_stream_new {
+            return Ok(response);
+        }
+        let Some(change) = change else {
             return Ok(response);
         };
         let has_previous = change.prev_kv.is_some();

@@ -64,7 +64,10 @@ fn before(text: &str, end: char) -> &str {
 fn flag(line: &str) -> String {
     let body = line.trim_start();
     let is_flag = line.starts_with("  ") && body.starts_with('-');
-    let Some(help) = body.find("   ").filter(|_| is_flag) else {
+    if !is_flag {
+        return line.to_owned();
+    }
+    let Some(help) = body.find("   ") else {
         return line.to_owned();
     };
     // Some of etcd's descriptions mention a default in a sentence of their own.

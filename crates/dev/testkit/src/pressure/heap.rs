@@ -56,7 +56,9 @@ impl PeakSampler {
             let mut peak = current(pid);
             while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 peak = peak.max(current(pid));
-                if let Some(pid) = Pid::from_raw(pid as i32).filter(|_| peak > MAX_HEAP_BYTES) {
+                if let Some(pid) = Pid::from_raw(pid as i32)
+                    && peak > MAX_HEAP_BYTES
+                {
                     // This fails only if the process has exited already.
                     let _ = kill_process(pid, Signal::KILL);
                     break;

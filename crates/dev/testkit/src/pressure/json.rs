@@ -61,7 +61,10 @@ async fn stall_in_message(mut socket: TcpStream, start: &[u8]) -> Result<Ending,
 pub(super) async fn open_web_socket(target: &Target, path: &str) -> Result<TcpStream, Ending> {
     let mut socket = TcpStream::connect(&target.endpoint).await?;
     // Like etcd, the member ignores the `Authorization` header of a WebSocket.
-    let cookie = (target.token.as_ref()).map(|token| format!("Cookie: token={token}\r\n"));
+    let cookie = target
+        .token
+        .as_ref()
+        .map(|token| format!("Cookie: token={token}\r\n"));
     let handshake = format!(
         "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{}\r\n",

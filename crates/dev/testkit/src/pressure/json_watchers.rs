@@ -42,7 +42,8 @@ struct Stream {
 }
 
 pub(super) async fn prefix_delete(target: &Target) -> Result<Vec<Ending>, Ending> {
-    (setup::fill(&target.clients(), PREFIX, DELETED_KEYS).await)
+    setup::fill(&target.clients(), PREFIX, DELETED_KEYS)
+        .await
         .map_err(|status| failed(&status))?;
     let watchers = Watcher::open_many(target, &WATCH_PREFIX, 12).await?;
     let pb::WatchCreateRequest { key, range_end, .. } = watch_prefix(PREFIX, 0);
@@ -51,14 +52,21 @@ pub(super) async fn prefix_delete(target: &Target) -> Result<Vec<Ending>, Ending
         range_end,
         prev_kv: false,
     };
-    (target.clients().kv.delete_range(delete).await).map_err(|status| failed(&status))?;
+    target
+        .clients()
+        .kv
+        .delete_range(delete)
+        .await
+        .map_err(|status| failed(&status))?;
     Ok(read_beside_stalled(watchers, DELETED_KEYS * VALUE_BYTES).await)
 }
 
 pub(super) async fn large_event(target: &Target) -> Result<Vec<Ending>, Ending> {
     let mut kv = target.clients().kv;
     let put = setup::put("event", LARGE_VALUE_BYTES);
-    (kv.put(put.clone()).await).map_err(|status| failed(&status))?;
+    kv.put(put.clone())
+        .await
+        .map_err(|status| failed(&status))?;
     let watchers = Watcher::open_many(target, &WATCH_KEY, 200).await?;
     kv.put(put).await.map_err(|status| failed(&status))?;
     Ok(read_beside_stalled(watchers, 2 * LARGE_VALUE_BYTES).await)
@@ -67,7 +75,10 @@ pub(super) async fn large_event(target: &Target) -> Result<Vec<Ending>, Ending> 
 pub(super) async fn large_leader(target: &Target) -> Result<Vec<Ending>, Ending> {
     let mut clients = target.clients();
     // An election's leader is the oldest key under its name.
-    (clients.put("vote/1", "v").await).map_err(|status| failed(&status))?;
+    clients
+        .put("vote/1", "v")
+        .await
+        .map_err(|status| failed(&status))?;
     let observers = Watcher::open_many(target, &OBSERVE, 200).await?;
     let put = setup::put("vote/1", LARGE_VALUE_BYTES);
     clients

@@ -70,9 +70,10 @@ impl World {
                 let is_learner = |(id, _)| Roles::after(self.log(at)).learners.contains(&id);
                 let role = match self.leader_of(at) {
                     None => self.can_lead(at).then_some(Progress::Elect),
-                    Some(_) => {
-                        (self.running(at).is_some_and(is_learner)).then_some(Progress::Promote)
-                    }
+                    Some(_) => self
+                        .running(at)
+                        .is_some_and(is_learner)
+                        .then_some(Progress::Promote),
                 };
                 let removal = self.is_rejected(at).then_some(Progress::LearnOfRemoval);
                 removal.into_iter().chain(role).collect()
@@ -221,8 +222,7 @@ impl World {
                 host.volume = host.old_volume.take().unwrap();
                 host.volume.is_old = true;
                 self.is_excused = true;
-                self.is_rolled_back |=
-                    (host.volume.id).is_some_and(|id| !self.removed.contains(&id));
+                self.is_rolled_back |= host.volume.id.is_some_and(|id| !self.removed.contains(&id));
             }
             Fault::ShortenLog => host.volume.ends_early = true,
             Fault::ForceWithoutRecord => {

@@ -110,7 +110,9 @@ impl Starts {
                 }
             }
         };
-        (self.outcomes.lock()).extend(visited.into_iter().map(|(hash, _)| (hash, outcome)));
+        self.outcomes
+            .lock()
+            .extend(visited.into_iter().map(|(hash, _)| (hash, outcome)));
         outcome
     }
 }
@@ -264,7 +266,9 @@ fn the_properties_hold_for_three_members() {
 }
 
 fn has_fault(actions: &[Action], wanted: Fault) -> bool {
-    (actions.iter()).any(|it| matches!(it, Action::Fault(_, fault) if *fault == wanted))
+    actions
+        .iter()
+        .any(|it| matches!(it, Action::Fault(_, fault) if *fault == wanted))
 }
 
 #[test]

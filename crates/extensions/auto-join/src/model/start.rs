@@ -331,7 +331,9 @@ impl World {
                 let promotion = (!roles.voters.contains(&id)).then_some(Entry::AddVoter(id));
                 let others = roles.voters.into_iter().chain(roles.learners);
                 volume.log.extend(promotion);
-                (volume.log).extend(others.filter(|it| *it != id).map(Entry::Remove));
+                volume
+                    .log
+                    .extend(others.filter(|it| *it != id).map(Entry::Remove));
                 // The operator has declared this log to be the cluster's.
                 volume.seen_loss = None;
                 volume.is_old = false;
@@ -340,7 +342,9 @@ impl World {
                 volume.gap = None;
                 // If the database shows a sole voter, no other voter counts on the end of its log.
                 let is_alone = Roles::after(&volume.log).voters == volume.id.as_slice();
-                (volume.seen_loss).take_if(|loss| *loss == Gap::ShortLog && is_alone);
+                volume
+                    .seen_loss
+                    .take_if(|loss| *loss == Gap::ShortLog && is_alone);
             }
             Operation::Run(vote) => {
                 let is_leader = false;

@@ -242,7 +242,9 @@ impl World {
 
     /// Returns the clients' writes in the log on a host.
     pub fn writes(&self, at: usize) -> impl Iterator<Item = &Entry> {
-        (self.log(at).iter()).filter(|entry| matches!(entry, Entry::Write(_)))
+        self.log(at)
+            .iter()
+            .filter(|entry| matches!(entry, Entry::Write(_)))
     }
 
     /// Returns the ID of the member that runs on a host, and whether it votes.
@@ -285,7 +287,8 @@ impl World {
     /// Returns whether host `at` has a write that no other host has.
     pub fn has_last_copy(&self, at: usize) -> bool {
         let others = || (0..self.hosts.len()).filter(|it| *it != at);
-        (self.writes(at)).any(|write| !others().any(|it| self.log(it).contains(write)))
+        self.writes(at)
+            .any(|write| !others().any(|it| self.log(it).contains(write)))
     }
 
     /// Returns the host of the leader that the member on host `at` follows.

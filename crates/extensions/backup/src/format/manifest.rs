@@ -179,7 +179,10 @@ impl Manifest {
             kind: self.kind,
             revision: self.end.revision,
             time: self.time,
-            bytes: (self.pieces.iter()).fold(0, |sum, piece| piece.bytes.saturating_add(sum)),
+            bytes: self
+                .pieces
+                .iter()
+                .fold(0, |sum, piece| piece.bytes.saturating_add(sum)),
             upload: self.upload,
             previous: self.previous.unwrap_or_default(),
             id: Digest::of(&[json]),

@@ -88,8 +88,10 @@ impl Selection {
             return Ok(false);
         }
         let record = piece.parse(row)?;
-        let is_newest =
-            (self.all.as_mut()).is_some_and(|all| all.rank(&record) != Rank::Superseded);
+        let is_newest = self
+            .all
+            .as_mut()
+            .is_some_and(|all| all.rank(&record) != Rank::Superseded);
         if is_newest && record.lease != 0 {
             match self.leases {
                 Leases::Keep => drop(self.attached.insert(record.lease)),
@@ -208,7 +210,7 @@ fn add_tombstones(
         .iter()
         .map(|key| RawKv::encode(key, 0, 0, 0, b"", 0))
         .collect();
-    let positions = (0..).map(|sub| Revision::new(revision, sub).key(true));
+    let positions = (0..).map(|sub| Revision::new(revision, sub).tombstone_key());
     let pairs: Vec<_> = positions
         .zip(records.iter().map(|record| &record.encoded()[..]))
         .collect();

@@ -71,7 +71,10 @@ impl Chain {
     /// Returns whether the store still ends as the writer left it, and no branch awaits a
     /// comparison. This lists only a few objects.
     pub fn is_unchanged(&self, store: &dyn Store) -> Result<bool, Error> {
-        let Some(Head { name: head, .. }) = self.head.filter(|_| self.unverified.is_empty()) else {
+        if !self.unverified.is_empty() {
+            return Ok(false);
+        }
+        let Some(Head { name: head, .. }) = self.head else {
             return Ok(false);
         };
         let dir = format::manifest_dir(head.history);
@@ -139,7 +142,8 @@ impl Chain {
             last = last.or(is_main.then_some(manifest));
         }
         let base = self.base.copy().map_or(0, |base| base.sequence);
-        (self.verified).retain(|(at, id)| *at > base || tips.iter().any(|tip| tip.id == *id));
+        self.verified
+            .retain(|(at, id)| *at > base || tips.iter().any(|tip| tip.id == *id));
         self.ahead = ahead;
         if !self.ahead.is_empty() {
             return Ok(Verdict::Ahead);

@@ -131,12 +131,15 @@ impl Pruner {
             Phase::Search(scope) => {
                 pass.search(store, damage, &scope)?;
                 // If this pass fails, the next one must find the copy again.
-                self.resume_at = (pass.kept).map_or(pass.cursor, |k| format::group_of(k.sequence));
+                self.resume_at = pass
+                    .kept
+                    .map_or(pass.cursor, |k| format::group_of(k.sequence));
             }
             Phase::PieceGroups(kept) => {
                 let (pieces, _) = catalog::groups(store, &format::data_dir(pass.history))?;
                 let old = ..=format::group_of(kept.sequence);
-                (pass.unswept).extend(pieces.range(old).chain(pass.groups.range(old)));
+                pass.unswept
+                    .extend(pieces.range(old).chain(pass.groups.range(old)));
                 pass.phase = Phase::Sweep;
             }
             Phase::Sweep => self.sweep(&mut pass, store)?,
@@ -182,7 +185,9 @@ impl Pruner {
         let names = part.pieces.iter().map(|piece| &piece.name);
         let pieces: Vec<String> = names.filter(is_abandoned).cloned().collect();
         // A failed put can take effect late, so a group is watched for as long as it grows.
-        let is_full = (part.nodes()).any(|node| format::group_of(node.name.sequence + 1) > group);
+        let is_full = part
+            .nodes()
+            .any(|node| format::group_of(node.name.sequence + 1) > group);
         if pieces.is_empty() && is_full {
             self.abandoned.retain(|(at, _)| *at != group);
         }

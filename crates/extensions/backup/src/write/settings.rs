@@ -47,8 +47,9 @@ impl Settings {
         } else {
             retention
         };
-        let grace =
-            (interval.saturating_mul(2)).clamp(Duration::from_secs(5), Duration::from_secs(30));
+        let grace = interval
+            .saturating_mul(2)
+            .clamp(Duration::from_secs(5), Duration::from_secs(30));
         // Only a later full copy allows pruning, so a short retention needs them more often.
         let limit = Some(retention).filter(|retention| !retention.is_zero());
         let limit = limit.unwrap_or(Duration::MAX);
@@ -65,7 +66,8 @@ impl Settings {
                 .saturating_mul(60)
                 .min(limit / 4)
                 .min(Duration::from_hours(1)),
-            hold: (interval.saturating_mul(30))
+            hold: interval
+                .saturating_mul(30)
                 .clamp(Duration::from_secs(5), Duration::from_mins(10)),
             poll_interval: interval.clamp(Duration::from_millis(100), Duration::from_secs(2)),
             grace,

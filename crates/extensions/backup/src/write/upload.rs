@@ -149,7 +149,9 @@ impl Upload {
     fn prepare_state(&mut self, piece_bytes: usize) -> Result<(), Error> {
         let mut raw = Vec::new();
         let mut taken = 0;
-        while let Some(chunk) = self.state.get(taken).filter(|_| raw.len() < piece_bytes) {
+        while raw.len() < piece_bytes
+            && let Some(chunk) = self.state.get(taken)
+        {
             raw.extend_from_slice(chunk);
             taken += 1;
         }

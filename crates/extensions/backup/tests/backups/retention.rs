@@ -19,7 +19,9 @@ fn corrupt(memory: &Memory, name: &str) {
 /// Returns the manifest and the pieces of the upload with this ID.
 fn objects_of(memory: &Memory, upload: backup::Id) -> Vec<String> {
     let names = memory.objects().into_keys();
-    (names.filter(|name| name.contains(&upload.to_string()))).collect()
+    names
+        .filter(|name| name.contains(&upload.to_string()))
+        .collect()
 }
 
 #[test]

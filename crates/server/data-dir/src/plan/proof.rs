@@ -58,7 +58,9 @@ pub(super) fn first_fork_without_writes(
     let is_own = |other| other == id || members.is_some_and(|it| it.member(other).is_some());
     let mut own = survey.state.forks.clone();
     own.retain(|fork| members.is_none_or(|it| fork.has_happened(it, contents.committed)));
-    let forks = (peers.iter()).flat_map(|peer| forks_between(&own, is_own, peer));
+    let forks = peers
+        .iter()
+        .flat_map(|peer| forks_between(&own, is_own, peer));
     let lossy = forks.filter(|fork| !keeps_last_write(fork, contents));
     lossy.map(|fork| fork.index).min()
 }

@@ -199,7 +199,9 @@ pub(super) fn swap(fs: &dyn Fs, live: &DataDir, reason: Kept) -> Result<Vec<Path
         // `member` keeps its inode, so nothing else would show that the data has changed.
         staged.end_backup_history(fs)?;
     }
-    if let Some(db) = live.linked_db().filter(|_| fs.exists(&staged.db())) {
+    if let Some(db) = live.linked_db()
+        && fs.exists(&staged.db())
+    {
         let copy = with_suffix(&db, STAGING_SUFFIX);
         files::copy(fs, &staged.db(), &copy)?;
         files::remove(fs, &staged.db())?;

@@ -98,7 +98,8 @@ impl Encoder {
                     let kvs = member.read_deferred(&range).await?;
                     self.hold(&kvs);
                     if kvs.len() < left {
-                        (self.pieces).push_front(Piece::Deferred(field, range, left - kvs.len()));
+                        self.pieces
+                            .push_front(Piece::Deferred(field, range, left - kvs.len()));
                     }
                     self.pieces.push_front(Piece::Pairs(field, kvs.into_iter()));
                     batches += 1;
@@ -109,7 +110,8 @@ impl Encoder {
             }
         }
         let chunk = self.output.take();
-        (self.charge).set(self.charge.bytes().saturating_sub(chunk.len()));
+        self.charge
+            .set(self.charge.bytes().saturating_sub(chunk.len()));
         Ok((!chunk.is_empty()).then_some(chunk))
     }
 

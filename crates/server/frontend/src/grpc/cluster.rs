@@ -58,7 +58,7 @@ impl<F: Frontend> Services<F> {
         Ok(pb::MemberAddResponse {
             header: Some(self.cluster_header()),
             member: Some(member),
-            members: self.member.member_list(false).await?,
+            members: self.member.applied_members().await?,
         })
     }
 
@@ -74,7 +74,7 @@ impl<F: Frontend> Services<F> {
         self.member.member_remove(request.id).await?;
         Ok(pb::MemberRemoveResponse {
             header: Some(self.cluster_header()),
-            members: self.member.member_list(false).await?,
+            members: self.member.applied_members().await?,
         })
     }
 
@@ -88,7 +88,7 @@ impl<F: Frontend> Services<F> {
             .authorize(&call.caller(), Requirement::Root)
             .await?;
         // Like etcd, check the URLs last. etcd crashes on URLs that it cannot parse.
-        let members = self.member.member_list(false).await?;
+        let members = self.member.applied_members().await?;
         if !members.iter().any(|member| member.id == request.id) {
             return Err(Error::MemberNotFound.into());
         }
@@ -96,7 +96,7 @@ impl<F: Frontend> Services<F> {
         self.member.member_update(request.id, urls).await?;
         Ok(pb::MemberUpdateResponse {
             header: Some(self.cluster_header()),
-            members: self.member.member_list(false).await?,
+            members: self.member.applied_members().await?,
         })
     }
 
@@ -114,7 +114,7 @@ impl<F: Frontend> Services<F> {
             .await?;
         Ok(pb::MemberPromoteResponse {
             header: Some(self.cluster_header()),
-            members: self.member.member_list(false).await?,
+            members: self.member.applied_members().await?,
         })
     }
 }

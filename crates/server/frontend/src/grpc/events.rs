@@ -114,7 +114,8 @@ impl<F: Frontend> WatchResponses<F> {
                     return None;
                 };
                 frame::fill_header(&mut message);
-                (self.services).record_events(&self.origin, events, started, message.len());
+                self.services
+                    .record_events(&self.origin, events, started, message.len());
                 (WatchResponseKind::Events(events.len()), message.into())
             }
             Body::Progress => (
@@ -183,7 +184,8 @@ impl<F: Frontend> WatchResponses<F> {
         {
             let origin = &self.origin;
             let sent = frame::HEADER_BYTES + message.length;
-            (self.services).record_events(origin, encoder.events(), started, sent);
+            self.services
+                .record_events(origin, encoder.events(), started, sent);
             let kind = WatchResponseKind::Events(message.events);
             self.begin_message(kind, started, message.length);
         }

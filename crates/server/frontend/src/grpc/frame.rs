@@ -292,7 +292,8 @@ impl Messages {
                 boundary.store(self.buffer.is_empty(), Ordering::Relaxed);
             }
             let Poll::Ready(next) = self.source.poll_next(cx) else {
-                return (self.upload)
+                return self
+                    .upload
                     .poll_stall(cx, self.buffer.len(), self.source.wire())
                     .map(Err);
             };

@@ -58,7 +58,8 @@ impl Layout {
         self.length += pairs_len(&kvs) + rest.encoded_len();
         self.pieces.push_back(Piece::Pairs(field, kvs.into_iter()));
         if let Some(range) = rest.pairs() {
-            (self.pieces).push_back(Piece::Deferred(field, range.clone(), range.pairs()));
+            self.pieces
+                .push_back(Piece::Deferred(field, range.clone(), range.pairs()));
         }
     }
 

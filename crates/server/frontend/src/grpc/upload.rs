@@ -78,7 +78,9 @@ impl Upload {
         }
         held.charge.set(buffered);
         let pool = held.charge.pool();
-        let room = (held.reservation).get_or_insert_with(|| pool.enqueue(client, needed));
+        let room = held
+            .reservation
+            .get_or_insert_with(|| pool.enqueue(client, needed));
         ready!(room.poll_granted(cx)).map_err(|rejected| {
             let mut status = Status::from(Error::TooManyRequests);
             status.set_source(Arc::new(rejected));
@@ -114,7 +116,9 @@ impl Upload {
             None if held.charge.pool().is_overdrawn() => Demand::Others,
             None => Demand::None,
         };
-        let check = (held.stall_check).get_or_insert_with(|| StallCheck::new(buffered, body));
+        let check = held
+            .stall_check
+            .get_or_insert_with(|| StallCheck::new(buffered, body));
         ready!(check.poll(cx, buffered, body, demand));
         held.charge.pool().record_eviction();
         self.release();

@@ -51,9 +51,10 @@ pub(crate) async fn movable<T: Send + 'static>(
 ) -> Result<T, Status> {
     let stay = poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(ControlFlow::Break(output)),
-        Poll::Pending => {
-            (detour.taken().map(ControlFlow::Continue)).map_or(Poll::Pending, Poll::Ready)
-        }
+        Poll::Pending => detour
+            .taken()
+            .map(ControlFlow::Continue)
+            .map_or(Poll::Pending, Poll::Ready),
     });
     match stay.await {
         ControlFlow::Break(output) => Ok(output),

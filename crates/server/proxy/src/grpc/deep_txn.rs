@@ -20,7 +20,8 @@ const TXN_FIELD: u32 = 4;
 /// Decodes a member's response to a transaction.
 pub(super) fn decode_response(bytes: &Bytes) -> Result<pb::TxnResponse, Status> {
     let response = pb::TxnResponse::decode(bytes.clone()).ok();
-    (response.or_else(|| decode_txn(bytes.clone(), MAX_LEVELS)))
+    response
+        .or_else(|| decode_txn(bytes.clone(), MAX_LEVELS))
         .ok_or_else(|| Status::internal("grpcproxy: malformed response from member"))
 }
 

@@ -160,7 +160,9 @@ impl Kv {
         let mut spans = Vec::new();
         collect_written_spans(&txn, &mut spans);
         let guard = self.invalidation_guard(spans.clone());
-        if let Some(leasing) = self.leasing.as_ref().filter(|_| !spans.is_empty()) {
+        if let Some(leasing) = self.leasing.as_ref()
+            && !spans.is_empty()
+        {
             self.namespace.txn(&mut txn)?;
             let (header, response) = leasing.write(info, spans, Request::RequestTxn(txn)).await?;
             return self.finish_leased_write(guard, header, response);

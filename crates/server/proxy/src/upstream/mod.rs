@@ -118,7 +118,9 @@ impl Upstream {
         let members = self.members();
         // A single member is not probed.
         (self.has_serving_member.load(Ordering::Relaxed) || members.len() < 2)
-            && !(members.iter()).any(|member| member.endpoint == route && member.is_responsive())
+            && !members
+                .iter()
+                .any(|member| member.endpoint == route && member.is_responsive())
     }
 
     /// Makes a unary call with the metadata in `headers`.

@@ -43,9 +43,13 @@ fn collect_changed(
         _ if child.newest <= revision => ControlFlow::Continue(()),
         Node::Leaf(leaf) => leaves.add(leaf, &child.low, max),
         Node::Inner(children) => {
-            let last = (span.end).map_or(children.len() - 1, |end| child_of(children, end));
+            let last = span
+                .end
+                .map_or(children.len() - 1, |end| child_of(children, end));
             let overlapping = children.items().get(child_of(children, span.start)..=last);
-            (overlapping.into_iter().flatten())
+            overlapping
+                .into_iter()
+                .flatten()
                 .try_for_each(|child| collect_changed(child, span, revision, max, leaves))
         }
     }

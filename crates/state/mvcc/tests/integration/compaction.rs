@@ -28,7 +28,7 @@ fn compact(member: &mut Member, revision: i64) -> u32 {
 /// Replaces the record of revision `from` behind the index's back.
 fn corrupt(member: &Member, from: i64, to: Revision, change: impl FnOnce(&mut Vec<u8>)) {
     let bucket = Bucket::Key;
-    let position = |at: Revision| Bytes::copy_from_slice(at.key(false).as_ref());
+    let position = |at: Revision| Bytes::copy_from_slice(at.plain_key().as_ref());
     let from = Revision::new(from, 0);
     member.backend.flush().unwrap();
     let stored = member.backend.get(bucket, &position(from)).unwrap();
@@ -163,7 +163,7 @@ fn record_with_a_corrupt_tombstone_marker_is_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = open(dir.path(), false);
     member.put("deleted", "1");
-    let position = Revision::new(member.delete("deleted", ""), 0).key(true);
+    let position = Revision::new(member.delete("deleted", ""), 0).tombstone_key();
     let last = member.put("kept", "1");
     member.backend.flush().unwrap();
     let bucket = Bucket::Key;
@@ -190,7 +190,7 @@ fn store_does_not_open_with_revisions_out_of_order_in_a_leaf() {
             member.put(&number.to_string(), "value");
         }
         member.put("deleted", "1");
-        let position = Revision::new(member.delete("deleted", ""), 0).key(true);
+        let position = Revision::new(member.delete("deleted", ""), 0).tombstone_key();
         member.put("kept", "1");
         drop(member);
         let path = dir.path().join("db");

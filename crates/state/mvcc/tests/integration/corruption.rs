@@ -19,7 +19,7 @@ fn corrupt_file(dir: &std::path::Path, from: &[u8], to: &[u8]) {
 /// Returns (original, replacement) bytes that corrupt a record's value, its key, a tombstone's key,
 /// and a revision.
 fn corruptions() -> [(Vec<u8>, Vec<u8>); 4] {
-    let revision = |sub| mvcc::Revision::new(3, sub).key(false).as_ref().to_vec();
+    let revision = |sub| mvcc::Revision::new(3, sub).plain_key().as_ref().to_vec();
     [
         (b"value".to_vec(), b"v4lue".to_vec()),
         (b"key-a".to_vec(), b"key-b".to_vec()),
@@ -240,7 +240,7 @@ fn scrubber_finds_missing_record() {
     let mut member = Member::open(dir.path());
     let first = member.put("a", "1");
     member.put("b", "2");
-    let key = mvcc::Revision::new(first, 0).key(false);
+    let key = mvcc::Revision::new(first, 0).plain_key();
     let lost = backend::Op::Delete {
         bucket: backend::Bucket::Key,
         key: bytes::Bytes::copy_from_slice(key.as_ref()),
@@ -261,7 +261,7 @@ fn scrubber_stays_throttled_and_finds_a_missing_record_across_a_compaction() {
         }
         let last = member.delete("key-7", "");
         if loses_record {
-            let key = mvcc::Revision::new(first, 0).key(false);
+            let key = mvcc::Revision::new(first, 0).plain_key();
             let lost = backend::Op::Delete {
                 bucket: backend::Bucket::Key,
                 key: bytes::Bytes::copy_from_slice(key.as_ref()),

@@ -121,7 +121,10 @@ impl<S: Service> Connection<S> {
             return;
         }
         let stream = &mut self.streams[slot];
-        let increment = (self.options.stream_window).saturating_sub(THROTTLED_WINDOW_BYTES);
+        let increment = self
+            .options
+            .stream_window
+            .saturating_sub(THROTTLED_WINDOW_BYTES);
         // Before the first bytes, a reader does not know yet whether it has room for its request.
         let is_awaited = |inbox: &_| stream.received > 0 && Inbox::is_awaited(inbox);
         if !stream.is_exempt && increment > 0 && stream.inbox.as_deref().is_some_and(is_awaited) {

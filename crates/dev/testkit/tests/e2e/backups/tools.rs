@@ -374,7 +374,10 @@ fn assert_includes(actual: &Value, expected: &Value) {
             }
         }
         (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
-            (actual.iter().zip(expected)).for_each(|(one, other)| assert_includes(one, other));
+            actual
+                .iter()
+                .zip(expected)
+                .for_each(|(one, other)| assert_includes(one, other));
         }
         _ => assert_eq!(actual, expected),
     }

@@ -19,7 +19,10 @@ pub(super) fn status(server: &Server) -> Option<Value> {
 pub(super) fn writer(cluster: &Cluster) -> usize {
     let writes = |at: &usize| {
         let metrics = scrape::scrape(&cluster.servers[*at].endpoint());
-        (metrics["stele_backup_writer"].samples.values()).any(|value| *value > 0.0)
+        metrics["stele_backup_writer"]
+            .samples
+            .values()
+            .any(|value| *value > 0.0)
     };
     let only = || {
         let all: Vec<usize> = (0..cluster.servers.len()).filter(writes).collect();
@@ -75,7 +78,10 @@ fn no_member_recreates_an_unmounted_directory() {
     assert_a_restart_keeps_the_age(&mut cluster);
     cluster.servers.iter_mut().for_each(Server::kill);
     cluster.servers.iter_mut().for_each(Server::respawn);
-    (cluster.servers.iter_mut()).for_each(|server| server.wait_ready().unwrap());
+    cluster
+        .servers
+        .iter_mut()
+        .for_each(|server| server.wait_ready().unwrap());
     assert_no_backup(&cluster.servers[0], "mount the backup volume");
     assert!(!dir.exists());
     std::fs::rename(&away, &dir).unwrap();

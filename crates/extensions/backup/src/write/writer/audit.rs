@@ -141,10 +141,15 @@ impl Writer {
     fn adopt_end(&mut self, round: &Round) -> Result<Verdict, Error> {
         let store = self.parts.store.as_ref();
         let source = self.parts.source.as_ref();
-        let end = (self.upkeep.damage).mark(History::list_end(store, round.lineage.history)?);
+        let end = self
+            .upkeep
+            .damage
+            .mark(History::list_end(store, round.lineage.history)?);
         let state = |chain: &Chain| (chain.head.map(|head| head.name), chain.base);
         let before = state(&self.chain);
-        let verdict = (self.chain).adopt(&end, store, source, &round.lineage, round.is_current)?;
+        let verdict = self
+            .chain
+            .adopt(&end, store, source, &round.lineage, round.is_current)?;
         if verdict != Verdict::Own {
             return Ok(verdict);
         }
@@ -305,7 +310,8 @@ impl Writer {
         }
         if let Some(base) = base {
             self.upkeep.plan_samples(base, audit.samples.into());
-            (self.upkeep).start_sample(self.now(), self.parts.settings.audit_interval);
+            self.upkeep
+                .start_sample(self.now(), self.parts.settings.audit_interval);
         } else {
             // A history that is damaged at its end keeps everything until it has a new full copy.
             self.upkeep.clear();
@@ -330,6 +336,8 @@ impl Writer {
         let wall = self.parts.journal.now();
         let uptime = self.now();
         let last_backup = self.chain.head.map(|head| head.name.time);
-        (self.audits.window).start(last_backup, wall, uptime, self.parts.settings.retention)
+        self.audits
+            .window
+            .start(last_backup, wall, uptime, self.parts.settings.retention)
     }
 }

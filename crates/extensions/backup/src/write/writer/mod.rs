@@ -292,7 +292,9 @@ impl Writer {
         match self.chain.is_encrypted {
             Some(true) => Ok(Some(ENCRYPTED)),
             Some(false) if !self.chain.is_empty && !round.ancestry.was_encrypted => Ok(None),
-            _ => (round.ancestry).objection(self.parts.store.as_ref(), self.parts.cluster),
+            _ => round
+                .ancestry
+                .objection(self.parts.store.as_ref(), self.parts.cluster),
         }
     }
 
@@ -367,7 +369,10 @@ impl Writer {
 
     /// Returns the head if an increment can follow it.
     fn continuable_head(&self) -> Result<Option<Head>, Error> {
-        let Some(head) = self.chain.head.filter(|_| self.chain.base != Base::Missing) else {
+        if self.chain.base == Base::Missing {
+            return Ok(None);
+        }
+        let Some(head) = self.chain.head else {
             return Ok(None);
         };
         Ok(upload::view_after(&self.parts, head.end.revision)?.map(|_| head))

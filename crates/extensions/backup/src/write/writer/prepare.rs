@@ -120,7 +120,7 @@ impl Writer {
             clock,
             &recipients,
         )?;
-        let mut extract = (self.parts.journal).extract(head.end, capture.point, zero)?;
+        let mut extract = self.parts.journal.extract(head.end, capture.point, zero)?;
         manifest.exact_from = extract.exact_from.unwrap_or(capture.point.revision);
         if extract.exact_from.is_none() || self.chain.is_adopted {
             let with_revision =

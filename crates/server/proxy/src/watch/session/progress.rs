@@ -45,7 +45,7 @@ impl Session {
                 (source, _) => ask_private |= source == Source::Private,
             }
         }
-        if let Some(private) = self.private.as_mut().filter(|_| ask_private) {
+        if ask_private && let Some(private) = self.private.as_mut() {
             private.send(&progress_request());
         }
     }

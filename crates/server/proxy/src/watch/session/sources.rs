@@ -232,7 +232,9 @@ impl Session {
         };
         let from = watcher.next;
         watcher.advance(batch.last_revision);
-        if let Some(id) = watcher.id.filter(|_| batch.last_revision >= from) {
+        if let Some(id) = watcher.id
+            && batch.last_revision >= from
+        {
             let responses = batch.responses(watcher.header_for(batch), id, from, watcher.fragment);
             self.send_events(batch, responses);
         }
@@ -245,7 +247,10 @@ impl Session {
         };
         watcher.advance(header.revision);
         let is_current = watcher.next == header.revision + 1;
-        if let Some(id) = watcher.id.filter(|_| watcher.progress_notify && is_current) {
+        if let Some(id) = watcher.id
+            && watcher.progress_notify
+            && is_current
+        {
             self.respond(&empty_response(header, id));
         }
     }

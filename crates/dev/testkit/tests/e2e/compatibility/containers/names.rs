@@ -109,7 +109,9 @@ fn members_with_absolute_names_are_replaced_as_the_check_promises() {
     let file = |name: &str| dir.path().join(name).display().to_string();
     let url = |port: &Port| format!("https://{HOST}:{}", port.number());
     let members = ["a", "b"].map(|name| (name, Port::reserve(), Port::reserve()));
-    let cluster = (members.each_ref()).map(|(name, _, peer)| format!("{name}={}", url(peer)));
+    let cluster = members
+        .each_ref()
+        .map(|(name, _, peer)| format!("{name}={}", url(peer)));
     let endpoints = members.each_ref().map(|(_, client, _)| url(client));
     let mut servers = members.map(|(name, client, peer)| {
         Server::builder(&real)

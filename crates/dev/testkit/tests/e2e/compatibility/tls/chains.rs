@@ -44,10 +44,14 @@ fn read(path: &str) -> String {
 
 /// Creates `<role>.crt` and `<role>.key`. The organizational unit keeps the CAs of the cases apart.
 fn issue(dir: &Path, case: &str, role: &str, issuer: &str) -> Result<(), Skip> {
-    let extensions: BTreeMap<_, _> = (DEFAULT_EXTENSIONS.lines().chain(case.lines()))
+    let extensions: BTreeMap<_, _> = DEFAULT_EXTENSIONS
+        .lines()
+        .chain(case.lines())
         .filter_map(|line| line.trim().strip_prefix(role)?.split_once('='))
         .collect();
-    let lines: Vec<_> = (extensions.iter().filter(|(_, value)| !value.is_empty()))
+    let lines: Vec<_> = extensions
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
         .map(|(name, value)| format!("{name}={value}\n"))
         .collect();
     // With this mask, the underscore makes the common name a TeletexString.

@@ -17,7 +17,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends eight pings with no open call, and returns the outcome.
 async fn ping(pki: &Pki, binary: &Path, extra_args: &[String]) -> String {
-    let builder = (extra_args.iter()).fold(pki.open(binary), testkit::Builder::arg);
+    let builder = extra_args
+        .iter()
+        .fold(pki.open(binary), testkit::Builder::arg);
     let server = builder.start().unwrap();
     let files = TlsFiles {
         trusted_ca: pki.ca.clone(),

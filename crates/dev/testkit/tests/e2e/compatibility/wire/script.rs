@@ -103,11 +103,9 @@ pub fn streams(transport: Transport) -> Vec<Scene> {
             .request(&idle)
             .then([Messages(1), Listen]),
         call("Watch", "without a message").bytes(b"").then([Listen]),
-        (call("Watch", "burst").begin(&[&*watch(&burst); 20].join("\n"))).then([
-            Messages(20),
-            put,
-            Messages(40),
-        ]),
+        call("Watch", "burst")
+            .begin(&[&*watch(&burst); 20].join("\n"))
+            .then([Messages(20), put, Messages(40)]),
         call("LeaseKeepAlive", "unknown")
             .begin(r#"{"ID":99}"#)
             .then([Messages(1)]),

@@ -82,7 +82,9 @@ async fn lease_renewed_after_a_reelection_is_not_revoked_for_the_old_term() {
     let mut renewed = eventually(async || renew_all(server, COUNT).await).await;
     // No client could renew without a quorum, so the leader must not have logged an expiry.
     if !was_due_with_quorum && respawned.elapsed() < TTL {
-        let lost = (before.iter()).filter(|(id, ttl)| **ttl > 0 && renewed.get(id) == Some(&0));
+        let lost = before
+            .iter()
+            .filter(|(id, ttl)| **ttl > 0 && renewed.get(id) == Some(&0));
         assert_eq!(lost.count(), 0, "leases have expired without a quorum");
     }
     renewed.retain(|_, ttl| *ttl > 0);

@@ -153,7 +153,8 @@ impl LargeDatabase {
     fn corrupt(&self) {
         let mut content = self.intact.clone();
         let has_filler = |page: &&mut [u8]| {
-            (page.windows(HEALTHY.len())).any(|bytes| bytes == HEALTHY.as_bytes())
+            page.windows(HEALTHY.len())
+                .any(|bytes| bytes == HEALTHY.as_bytes())
         };
         for page in content.chunks_mut(PAGE_BYTES).filter(has_filler) {
             page.fill(0);

@@ -58,7 +58,9 @@ impl Hosts {
         }
         let endpoints: Vec<String> = hosts.all().map(|host| hosts.endpoint(host)).collect();
         hosts.shell.run(include_str!("hosts.sh"));
-        (hosts.shell).run(&format!("export ETCDCTL_ENDPOINTS={}", endpoints.join(",")));
+        hosts
+            .shell
+            .run(&format!("export ETCDCTL_ENDPOINTS={}", endpoints.join(",")));
         hosts
     }
 

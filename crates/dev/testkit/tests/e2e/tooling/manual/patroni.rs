@@ -126,7 +126,8 @@ postgresql:
         let [_, replace, _] = scripts(FROM_ETCD, "replace-the-members");
         self.roll(&replace);
         let check = "stele/etcdctl $LOGIN check migration";
-        (self.hosts).eventually(1, check, "All members already run Stele.");
+        self.hosts
+            .eventually(1, check, "All members already run Stele.");
         // Unless it is paused, Patroni stops PostgreSQL when it exits.
         self.hosts.ok(1, &format!("{PATRONICTL} pause --wait"));
         self.hosts.ok(1, "systemctl restart patroni");
