@@ -196,7 +196,10 @@ impl World {
 
     /// Sends the request of an [`Action::Intrude`], also to a member that other clients still avoid.
     pub(crate) fn send_intrusion(&mut self, member: usize, number: u64, kind: u64) {
-        let Some(access) = self.access.as_ref().filter(|_| self.is_awake(member)) else {
+        if !self.is_awake(member) {
+            return;
+        }
+        let Some(access) = self.access.as_ref() else {
             return;
         };
         let (caller, lacks_right) = match number {

@@ -153,14 +153,14 @@ impl World {
             .filter(is_source)
             .map(|host| host.id)
             .collect();
-        let progress = sender.member.node().progress().unwrap_or_default();
-        let first = sender.member.node().status().first_index;
+        let progress = sender.node.progress().unwrap_or_default();
+        let first = sender.node.status().first_index;
         let mut candidates = progress
             .iter()
             .filter(|peer| sources.contains(&peer.id) && peer.next >= first);
         match candidates.next() {
             // This fails only if the node has stopped, and then it no longer leads.
-            Some(source) => drop(sender.member.node().transfer_leader(source.id)),
+            Some(source) => drop(sender.node.transfer_leader(source.id)),
             None => self.operators.lacks_healthy_source |= !progress.is_empty(),
         }
         true
@@ -228,18 +228,21 @@ impl World {
             && host.apply_until.max(host.paused_until) <= self.now
             && host.reads_until.iter().all(|until| *until <= self.now)
             && !host.has_hit_faults();
-        let Some(leader) = host.process.as_ref().filter(|_| is_able) else {
+        if !is_able {
+            return false;
+        }
+        let Some(leader) = host.process.as_ref() else {
             return false;
         };
         if !leader.member.is_leader() || !leader.member.store().corruption().exists() {
             return false;
         }
         let voters = leader.member.membership().conf_state().voters;
-        let first = leader.member.node().status().first_index;
-        let progress = leader.member.node().progress().unwrap_or_default();
+        let first = leader.node.status().first_index;
+        let progress = leader.node.progress().unwrap_or_default();
         let following = self.running().filter(|(_, process)| {
             let id = process.member.id;
-            let last = process.member.node().status().last_index;
+            let last = process.node.status().last_index;
             let is_active = progress.iter().any(|peer| peer.id == id && peer.active);
             is_active && voters.contains(&id) && last + 1 >= first
         });
@@ -428,7 +431,7 @@ fn corrupt_positions(host: &Host, database: &[u8]) -> Result<Vec<Vec<u8>>, Box<d
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, database)?;
     let view = SnapshotImage::open(Arc::new(disk::RealFs), file.path())?.view()?;
-    let start = mvcc::Revision::new(mvcc::compacted_revision(&view)? + 1, 0).key(false);
+    let start = mvcc::Revision::new(mvcc::compacted_revision(&view)? + 1, 0).plain_key();
     let mut positions = Vec::new();
     view.for_each(
         Bucket::Key,

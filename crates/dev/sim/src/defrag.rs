@@ -122,8 +122,8 @@ impl World {
     }
 
     fn leader_term(&self, member: usize) -> Option<u64> {
-        let member = &self.hosts[member].process.as_ref()?.member;
-        member.is_leader().then(|| member.node().term())
+        let process = self.hosts[member].process.as_ref()?;
+        process.member.is_leader().then(|| process.node.term())
     }
 
     fn new_claim(&self, member: usize) -> Claim {

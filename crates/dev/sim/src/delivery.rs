@@ -181,11 +181,11 @@ impl World {
             }
             return;
         }
-        let receiver = std::sync::Arc::clone(&process.member);
+        let receiver = process.node.clone();
         self.shield_old_volume(packet.to, &mut messages);
         let mut unconfirmed = Vec::new();
         for message in messages {
-            let status = receiver.node().status();
+            let status = receiver.status();
             match unconfirmed_read_response(&status, &message)
                 .filter(|_| self.injected_bug == InjectedBug::Reads)
             {
@@ -288,10 +288,8 @@ impl World {
         let incarnation = transfer.incarnation;
         drop(transfer);
         let host = &self.hosts[from];
-        if let Some(process) = host
-            .process
-            .as_ref()
-            .filter(|_| host.incarnation == incarnation)
+        if let Some(process) = host.process.as_ref()
+            && host.incarnation == incarnation
         {
             process.sink().report_snapshot(to, is_received);
             self.settle(from);

@@ -50,7 +50,7 @@ impl World {
         self.wait_until("all leases expire", |world| {
             world
                 .running()
-                .all(|(_, process)| process.member.lessor().is_empty())
+                .all(|(_, process)| process.member.lease_count() == 0)
         });
         self.wait_until(
             "all members have the same applied index",
@@ -171,12 +171,12 @@ impl World {
             format!(
                 "{} {:x?} {:?} serves: {} diverged: {} applied {} leases {}",
                 host.number,
-                member.node().status(),
+                process.node.status(),
                 member.condition(),
                 process.serves,
                 host.is_diverged,
                 member.applied(),
-                member.lessor().len(),
+                member.lease_count(),
             )
         };
         let hosts: Vec<String> = self.hosts.iter().map(describe_host).collect();
@@ -211,11 +211,7 @@ impl World {
             let database = process.member.backend().hash().ok();
             let members = process.member.membership().conf_state();
             // Applying a conf change that Raft has already seen only returns its configuration.
-            let raft = process
-                .member
-                .node()
-                .apply_conf_change(0, None)
-                .unwrap_or_default();
+            let raft = process.node.apply_conf_change(0, None).unwrap_or_default();
             if members != raft {
                 self.oracle.report_violation(format!(
                     "raft and the state machine of member {at} disagree on the members: {raft:?}, {members:?}"

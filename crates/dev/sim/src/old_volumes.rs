@@ -62,9 +62,7 @@ impl World {
     fn may_roll_back(&self, member: usize) -> bool {
         // A vote in an undecided election could take effect after the member has forgotten it.
         let newest = self.oracle.newest_term();
-        let is_decided = self
-            .running()
-            .all(|(_, it)| it.member.node().term() <= newest);
+        let is_decided = self.running().all(|(_, it)| it.node.term() <= newest);
         let keeps_quorum = match self.deployment {
             Some(_) => self.keeps_quorum_without(member),
             None => self.may_wipe(member),
@@ -82,7 +80,7 @@ impl World {
         else {
             return;
         };
-        let last = process.member.node().status().last_index;
+        let last = process.node.status().last_index;
         let newest = self.oracle.newest_term();
         messages.retain(|message| match message.r#type() {
             MsgPreVote | MsgPreVoteResp | MsgVote | MsgVoteResp => false,
@@ -102,7 +100,7 @@ impl World {
         let (Some(state), Some(process)) = (host.rollback, &host.process) else {
             return;
         };
-        let status = process.member.node().status();
+        let status = process.node.status();
         host.rollback = match state {
             _ if process.serves => None,
             Rollback::Queued { term, commit } if !process.raft.is_awake() => {
@@ -123,7 +121,7 @@ impl World {
         if let (Some(Rollback::Told { commit }), Some(process)) = (host.rollback, &host.process)
             && message.r#type() == MessageType::MsgVoteResp
             && !message.reject
-            && process.member.node().status().last_index < commit
+            && process.node.status().last_index < commit
             // The other one of two voters has every committed entry.
             && self.oracle.conf_state().voters.len() >= MIN_MEMBERS
         {

@@ -54,8 +54,8 @@ impl World {
             return;
         };
         // In a single-member cluster, the consensus thread writes the log itself.
-        let writes = work == Work::Log
-            || work == Work::Consensus && process.member.node().is_single_member();
+        let writes =
+            work == Work::Log || work == Work::Consensus && process.node.is_single_member();
         let stalled_until = match work {
             _ if writes => host.paused_until.max(host.log_until),
             Work::Apply => host.paused_until.max(host.apply_until),
@@ -167,7 +167,10 @@ impl World {
     fn begin_slow_write(&mut self, member: usize) {
         let host = &mut self.hosts[member];
         let sync_time = host.sync_time(self.now);
-        let Some(process) = host.process.as_mut().filter(|_| sync_time > 0) else {
+        if sync_time == 0 {
+            return;
+        }
+        let Some(process) = host.process.as_mut() else {
             return;
         };
         if !process.raft.has_writes() || process.scheduled.contains(&Work::Log) {
@@ -256,7 +259,7 @@ impl World {
             return;
         };
         host.is_diverged = process.is_diverged();
-        let node = process.member.node();
+        let node = &process.node;
         let status = node.status();
         if status.role == Role::Leader {
             self.oracle.record_leader(status.term, status.id);

@@ -439,8 +439,11 @@ impl World {
         if let Some(bytes) = host.quota_bytes {
             flags.add(&format!("--quota-backend-bytes={bytes}"));
         }
-        if let Some(store) = self.backup_store.as_ref().filter(|_| !host.is_etcd) {
-            (host.backup_store).get_or_insert_with(|| Arc::new(store.client()));
+        if !host.is_etcd
+            && let Some(store) = self.backup_store.as_ref()
+        {
+            host.backup_store
+                .get_or_insert_with(|| Arc::new(store.client()));
         }
         self.report.starts += 1;
         let old_snapshot = host.starts_nearly_full.then(|| host.snapshot_index());

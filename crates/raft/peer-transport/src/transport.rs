@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 use std::{fmt, io};
 
@@ -226,14 +227,22 @@ impl Transport {
         self.members.peer(id)?.link.activity.since()
     }
 
-    /// Returns whether the peer with this ID, or else any peer, ran etcd when it last opened a stream.
-    pub fn is_etcd(&self, id: Option<u64>) -> bool {
+    /// Returns whether the peer with this ID ran etcd when it last opened a stream.
+    pub fn is_etcd(&self, id: u64) -> bool {
         let known = self.members.read();
-        let mut peers = known
+        known
             .peers
-            .iter()
-            .filter(|it| id.is_none_or(|id| *it.0 == id));
-        peers.any(|(_, peer)| peer.is_etcd.load(std::sync::atomic::Ordering::Relaxed))
+            .get(&id)
+            .is_some_and(|peer| peer.is_etcd.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether any peer ran etcd when it last opened a stream.
+    pub fn has_etcd_peer(&self) -> bool {
+        let known = self.members.read();
+        known
+            .peers
+            .values()
+            .any(|peer| peer.is_etcd.load(Ordering::Relaxed))
     }
 
     /// Returns the number of active peers.

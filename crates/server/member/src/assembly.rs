@@ -320,20 +320,20 @@ impl MemberParts<'_> {
     ) -> Result<(Arc<Member>, StateMachine), StartError> {
         let epoch = self.env.runtime.now();
         let space = self.measure_space(raft.wal_min_free_bytes);
-        let log = Log::new(LogParts {
-            node: raft.node.clone(),
+        let log = Arc::new(Log::new(LogParts {
+            node: raft.node,
             applied: raft.applied,
             baseline: self.baseline(identity.server_version),
             serving: Arc::clone(&raft.serving),
             settings: &self.settings,
             env: &self.env,
             epoch,
-        });
+        }));
         let env = self.env;
         let state = self.state;
         let leases = Leases::new(
             state.lessor,
-            raft.node,
+            Arc::clone(&log),
             Arc::clone(&env.runtime),
             epoch,
             self.settings.limits.election_timeout,

@@ -5,7 +5,7 @@ mod full_volume;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use auth::AuthOp;
@@ -14,7 +14,6 @@ use bootstrap::StartError;
 use bootstrap::{Boot, Bootstrap, DataDir, Observers, configured_initial_members};
 use bytes::Bytes;
 use config::{Config, Outcome};
-use consensus::Proposal;
 use disk::testing::RecordingFs;
 use disk::{Fs, RealFs};
 use member_api::{Auth as _, Caller, Cluster as _, Kv as _, Lease as _};
@@ -23,7 +22,6 @@ use peer_transport::{Dialer, PlainDialer};
 use primitives::Mutex;
 
 use crate::Event;
-use crate::log::pending::Proposed;
 use crate::observers::DiskObserver;
 use crate::os::{Inputs, ThreadedMember};
 
@@ -605,9 +603,8 @@ fn stop_during_conf_change_keeps_members_and_conf_state_consistent() {
             member: learner,
             as_learner: true,
         };
-        let node = member.running.member.node();
-        node.propose_conf_change(change.encode(77), consensus::Handoff::default())
-            .unwrap();
+        let log = &member.running.member.log;
+        log.inject_conf_change(change.encode(77));
         for id in 100..120 {
             let put = apply::Op::Put(pb::PutRequest {
                 key: "k".into(),
@@ -619,8 +616,7 @@ fn stop_during_conf_change_keeps_members_and_conf_state_consistent() {
                 auth_revision: 0,
                 op: put,
             });
-            let proposal = consensus::Proposal::new(id, data);
-            node.propose(vec![proposal]).unwrap();
+            log.inject(id, data);
         }
         std::thread::sleep(Duration::from_micros(delay));
         member.running.stop();
@@ -693,30 +689,17 @@ fn foreign_entry_with_id_of_pending_request_is_applied_as_logged() {
     let urls = vec!["http://127.0.0.1:2380".to_owned()];
     run(async {
         let (data, request) = foreign_put(id, "mine");
-        let proposed = Proposed::Request(data.clone(), request);
-        let wait = member.log.pending().register(
-            id,
-            proposed,
-            &consensus::Handoff::default(),
-            Instant::now(),
-        );
-        let foreign = Proposal::new(0, foreign_put(id, "foreign").0);
-        member.node().propose(vec![foreign]).unwrap();
+        let wait = member.log.expect_request(data.clone(), request);
+        member.log.inject(0, foreign_put(id, "foreign").0);
         let update = membership::Change::Update {
             id: member.id,
             peer_urls: urls,
         };
-        member
-            .node()
-            .propose_conf_change(update.encode(id), consensus::Handoff::default())
-            .unwrap();
+        member.log.inject_conf_change(update.encode(id));
         // This entry follows both and has its own request ID, so its response shows that they were
         // applied.
         member.member_update(member.id, Vec::new()).await.unwrap();
-        member
-            .node()
-            .propose(vec![Proposal::new(id, data)])
-            .unwrap();
+        member.log.inject(id, data);
         match wait.await.outcome {
             Ok(apply::Response::Put(put)) => assert_eq!(put.header.unwrap().revision, 3),
             other => panic!("{other:?}"),
@@ -735,10 +718,7 @@ fn last_member_rejects_its_removal_as_request_and_as_log_entry() {
     let result = run(member.member_remove(member.id));
     assert_eq!(result, Err(api::Error::MemberNotEnoughStarted));
     let removal = membership::Change::Remove(member.id).encode(5);
-    member
-        .node()
-        .propose_conf_change(removal, consensus::Handoff::default())
-        .unwrap();
+    member.log.inject_conf_change(removal);
     started.put("after");
     started.stop();
     let started = start_with(&lax);

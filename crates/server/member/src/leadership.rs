@@ -105,7 +105,7 @@ impl Member {
         Loss {
             former,
             at: self.runtime.now(),
-            is_early: self.node().has_or_expects_leader(),
+            is_early: self.log.has_or_expects_leader(),
         }
     }
 
@@ -144,8 +144,8 @@ impl Member {
         self.spawn(|member| async move {
             let mut delay = FIRST_CAMPAIGN_DELAY;
             while delay < member.limits.election_timeout
-                && member.node().leader() == 0
-                && member.node().campaign().is_ok()
+                && member.log.leader() == 0
+                && member.log.campaign().is_ok()
             {
                 member.runtime.sleep(delay).await;
                 delay *= 2;
@@ -163,7 +163,7 @@ impl Member {
         if during_election {
             return api::Error::TimeoutLeaderFail;
         }
-        let leader = self.node().leader();
+        let leader = self.log.leader();
         let connected = if leader == 0 {
             true
         } else if leader == self.id {
@@ -198,9 +198,9 @@ impl Member {
         &self,
         request: impl Future<Output = T>,
     ) -> Option<T> {
-        let leader = self.node().leader();
+        let leader = self.log.leader();
         let leader_changed = async {
-            while self.node().leader() == leader && !self.is_stopping() {
+            while self.log.leader() == leader && !self.is_stopping() {
                 self.runtime.sleep(LEADER_POLL_INTERVAL).await;
             }
         };
@@ -217,8 +217,8 @@ impl Member {
     /// The result must not be cached: pausing a virtual machine also pauses its clock, so the
     /// member cannot measure how old the result is.
     pub(crate) async fn confirm_leadership(&self) -> bool {
-        let term = self.node().term();
-        let still_leads = || self.is_leader() && self.node().term() == term;
+        let term = self.log.term();
+        let still_leads = || self.is_leader() && self.log.term() == term;
         if !still_leads() {
             return false;
         }

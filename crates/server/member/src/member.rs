@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use apply::{AlarmView, Op, Response};
-use lease::Lessor;
 use member_api::Caller;
 use membership::{Membership, Version};
 use metrics::Metrics;
-use primitives::{MutexGuard, RwLock, RwLockReadGuard};
+use primitives::{RwLock, RwLockReadGuard};
 
 use crate::Event;
 use crate::compat::{self, gate};
@@ -42,7 +41,7 @@ pub struct Member {
     pub(crate) intervals: Intervals,
 
     // The log.
-    pub(crate) log: Log,
+    pub(crate) log: Arc<Log>,
     pub(crate) leadership: Leadership,
     pub(crate) refused_writes: RefusedWrites,
 
@@ -100,11 +99,6 @@ impl Member {
         &self.store
     }
 
-    /// Returns the Raft node.
-    pub fn node(&self) -> &consensus::Node {
-        self.log.node()
-    }
-
     /// Spawns a background task.
     pub(crate) fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
     where
@@ -138,9 +132,9 @@ impl Member {
         self.serving.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Locks the lessor.
-    pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
-        self.leases.lessor()
+    /// Returns the number of leases.
+    pub fn lease_count(&self) -> usize {
+        self.leases.count()
     }
 
     /// Returns the view of tokens and permissions, for reloading the token keys.
@@ -289,7 +283,7 @@ impl Member {
         self.begin_stop();
         self.signals.stop.notify_one();
         self.hub.shutdown();
-        self.node().stop();
+        self.log.stop();
         self.leadership.end();
     }
 

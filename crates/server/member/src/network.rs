@@ -32,8 +32,10 @@ pub trait Network: Send + Sync + 'static {
     fn retain_peers(&self, keep: &dyn Fn(u64) -> bool);
     /// Returns the time since which a member has been continuously reachable.
     fn active_since(&self, id: u64) -> Option<Instant>;
-    /// Returns whether the member with this ID, or else any member, is known to be etcd.
-    fn is_etcd(&self, id: Option<u64>) -> bool;
+    /// Returns whether the member with this ID is known to be etcd.
+    fn is_etcd(&self, id: u64) -> bool;
+    /// Returns whether any member is known to be etcd.
+    fn has_etcd_peer(&self) -> bool;
     /// Returns the number of reachable members.
     fn active_peers(&self) -> usize;
 

@@ -156,7 +156,7 @@ impl Member {
     /// Returns the leader's peer URLs, or `None` if this member is the leader or no leader is
     /// known.
     pub(crate) fn leader_urls(&self) -> Option<Vec<String>> {
-        let leader = self.node().leader();
+        let leader = self.log.leader();
         if leader == 0 || leader == self.id {
             return None;
         }
@@ -205,7 +205,7 @@ impl Member {
     /// the one that has been connected the longest, which is etcd's only criterion. A voter with
     /// suspect data is the last resort.
     async fn successor(&self) -> Option<u64> {
-        let progress = self.node().progress().ok()?;
+        let progress = self.log.progress().ok()?;
         let peers = self.others();
         let mut voters: Vec<_> = peers
             .iter()
@@ -231,7 +231,7 @@ impl Member {
             fallback.get_or_insert(id);
             if is_up_to_date {
                 // A voter that receives no entries has none to apply either.
-                let progress = self.node().progress().ok()?;
+                let progress = self.log.progress().ok()?;
                 if progress
                     .iter()
                     .any(|it| it.id == peer.id && it.matched >= longest)
@@ -246,7 +246,7 @@ impl Member {
     /// Transfers leadership before a stop, to an up-to-date voter.
     pub async fn hand_over_leadership(&self) {
         let id = Hex(self.id);
-        let leader = self.node().leader();
+        let leader = self.log.leader();
         if leader != self.id || self.membership().local().is_none() {
             tracing::info!(
                 "local-member-id" = %id,

@@ -137,6 +137,8 @@ pub(crate) fn release_harmful_views(member: &Member) {
             "abandoned slow responses at a compacted revision"
         );
         // The last view of a replaced file unmaps it. If no thread starts, that happens here.
-        let _ = (member.runtime).spawn_blocking("release-views", Box::new(move || drop(released)));
+        let _ = member
+            .runtime
+            .spawn_blocking("release-views", Box::new(move || drop(released)));
     }
 }

@@ -164,12 +164,12 @@ pub(crate) async fn make_room(member: Arc<Member>) {
         let limit = HUNG_TIMEOUTS * member.limits.election_timeout;
         if member.runtime.timeout(limit, &mut done).await.is_none() {
             gate.state.lock().is_database_hung = true;
-            member.node().retry_delayed();
+            member.log.retry_delayed();
             let _ = done.await;
             gate.state.lock().is_database_hung = false;
         }
         gate.state.lock().remedy = None;
-        member.node().retry_delayed();
+        member.log.retry_delayed();
         member.runtime.sleep(REMEDY_INTERVAL).await;
     }
 }

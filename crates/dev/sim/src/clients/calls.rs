@@ -196,7 +196,9 @@ impl World {
             return self.schedule(self.hosts[member].paused_until, Event::Abandon(index));
         }
         attempt.abort.abort();
-        if let Some(write) = attempt.write.filter(|_| !attempt.had_leader) {
+        if !attempt.had_leader
+            && let Some(write) = attempt.write
+        {
             self.report.calls.withdrawn += 1;
             let reason = format!("its caller left before member {member} had a leader");
             self.clients.void_writes.insert(write, reason);
@@ -209,7 +211,9 @@ impl World {
         let Some(attempt) = self.clients.attempts.remove(&index) else {
             return;
         };
-        if let Some(write) = attempt.write.filter(|_| is_refusal(error)) {
+        if let Some(write) = attempt.write
+            && is_refusal(error)
+        {
             self.record_refusal(attempt.member, write, error);
         }
         if is_retried(&attempt.call.request, error) {

@@ -175,9 +175,12 @@ impl Network for Peers {
         self.activity.lock().get(&id)?.since()
     }
 
-    fn is_etcd(&self, id: Option<u64>) -> bool {
-        let peers = self.etcd_ids.lock();
-        id.map_or(!peers.is_empty(), |id| peers.contains(&id))
+    fn is_etcd(&self, id: u64) -> bool {
+        self.etcd_ids.lock().contains(&id)
+    }
+
+    fn has_etcd_peer(&self) -> bool {
+        !self.etcd_ids.lock().is_empty()
     }
 
     fn active_peers(&self) -> usize {

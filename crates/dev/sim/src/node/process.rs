@@ -30,6 +30,8 @@ pub struct Process {
     pub member: Arc<Member>,
     /// The member's tasks, timers and blocking jobs.
     pub(crate) executor: Executor,
+    /// The Raft node, which the simulator has started for the member.
+    pub(crate) node: consensus::Node,
     /// The consensus thread and the log thread.
     pub(crate) raft: consensus::Steps,
     /// The jobs that the log thread is writing to a slow disk.
@@ -135,7 +137,7 @@ impl Process {
 
     /// Returns a description of the queue sizes if one exceeds its bound.
     pub(crate) fn excess(&self) -> Option<String> {
-        let log = self.member.node().status().log_bytes;
+        let log = self.node.status().log_bytes;
         let batches = self.apply.waiting();
         let pending = self.member.backend().pending_bytes();
         // Raft cannot discard unapplied entries, and each snapshot request also counts as a batch.

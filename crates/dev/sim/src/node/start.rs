@@ -235,15 +235,17 @@ pub(super) fn start(
         }
         let (node, steps) =
             Node::without_threads(config, log, wiring, Arc::new(move || runtime.now()))?;
-        raft = Some(steps);
+        raft = Some((node.clone(), steps));
         Ok(node)
     })?;
     probe.report(&started.member, true);
     assert_eq!(started.workers.len(), 1, "only one worker is scheduled");
+    let (node, raft) = raft.expect("the node has started");
     Ok(Process {
         member: started.member,
         executor,
-        raft: raft.expect("the node has started"),
+        node,
+        raft,
         writing: Vec::new(),
         apply: started.apply,
         scrubber: started.workers.pop().expect("the scrubber is a worker"),
@@ -348,7 +350,9 @@ fn extension_settings(
             min_gain_bytes: 1,
             ..DefragPolicy::new(config)
         },
-        backup: (start.backup_store).map(|store| crate::backups::environment(store, random)),
+        backup: start
+            .backup_store
+            .map(|store| crate::backups::environment(store, random)),
         auto_join,
         clients_need_certificate: false,
         seed: (!auth_file.is_empty()).then(|| initial_auth::read(auth_file.as_ref())),

@@ -87,7 +87,7 @@ impl Host {
         let record = RawKv::encode(FOREIGN_KEY, main, main, 1, b"", 0);
         let written = backend.background(vec![Op::Put {
             bucket: Bucket::Key,
-            key: Bytes::copy_from_slice(Revision::new(main, 0).key(false).as_ref()),
+            key: Bytes::copy_from_slice(Revision::new(main, 0).plain_key().as_ref()),
             value: record.encoded().clone(),
         }]);
         written.wait()?;

@@ -141,7 +141,8 @@ impl Host {
         let result = starting.result.lock().take();
         Progress {
             outgoing: std::mem::take(&mut *starting.peers.outbox.lock()),
-            timer: (executor.next_timer())
+            timer: executor
+                .next_timer()
                 .map(|at| at.saturating_duration_since(executor.handle.now())),
             result: result.map(|result| (result, starting.flags.clone())),
         }

@@ -117,7 +117,7 @@ impl World {
     }
 
     fn status_of(&self, member: usize) -> Option<consensus::Status> {
-        Some(self.hosts[member].process.as_ref()?.member.node().status())
+        Some(self.hosts[member].process.as_ref()?.node.status())
     }
 
     fn strike(&mut self, fault: Fault, member: usize, until: u64) {
@@ -162,7 +162,7 @@ impl World {
             return Err(format!("only {served} of {sent} calls are served"));
         }
         let leader = self.leader().and_then(|it| self.hosts[it].process.as_ref());
-        match leader.map(|process| process.member.lessor().len()) {
+        match leader.map(|process| process.member.lease_count()) {
             Some(1) => meter.limit_elections(self, 0),
             count => Err(format!(
                 "one lease is renewed, but the leader has {count:?}"

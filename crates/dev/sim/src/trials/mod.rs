@@ -57,7 +57,10 @@ impl World {
             self.network.is_steady = true;
             self.run_until(self.now + SETTLE_TIME);
             self.wait_until("the cluster is ready for a trial", Self::has_converged);
-            let Some(roles) = self.roles().filter(|_| self.oracle.is_clean()) else {
+            if !self.oracle.is_clean() {
+                return;
+            }
+            let Some(roles) = self.roles() else {
                 return;
             };
             self.report.trials += 1;
@@ -129,14 +132,14 @@ impl World {
     pub fn leader(&self) -> Option<usize> {
         let running = self.running();
         let leaders = running.filter(|(_, process)| process.member.is_leader());
-        let newest = leaders.max_by_key(|(_, process)| process.member.node().term());
+        let newest = leaders.max_by_key(|(_, process)| process.node.term());
         newest.map(|(member, _)| member)
     }
 
     /// Returns the highest term of any running member.
     fn term(&self) -> u64 {
         let running = self.running();
-        let terms = running.map(|(_, process)| process.member.node().term());
+        let terms = running.map(|(_, process)| process.node.term());
         terms.max().unwrap_or(0)
     }
 

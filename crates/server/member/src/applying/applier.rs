@@ -24,7 +24,7 @@ use crate::applying::pause::Pause;
 use crate::compat::{self, V2Requests};
 use crate::corruption::markers;
 use crate::extension::Extension;
-use crate::log::pending::{ApplyTiming, Completion, Waiter};
+use crate::log::{ApplyTiming, Completion, Waiter};
 use crate::propose::orphans;
 use crate::propose::overwritten::Tracker;
 use crate::snapshot::save::Snapshots;
@@ -174,7 +174,7 @@ impl Applier {
             if may_wait && self.pace(std::slice::from_ref(&entry)) != Pace::Proceed {
                 if let Some(last) = last {
                     self.announce_applied(last, &mut wakes);
-                    self.member.node().applied(last);
+                    self.member.log.report_applied(last);
                 }
                 if self.wait_for_room(&entry).is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -216,7 +216,7 @@ impl Applier {
     /// Publishes that everything up to entry `last` is applied, and takes a snapshot if one is due.
     pub fn finish_batch(&mut self, last: u64, wakes: &mut WakeBatch) {
         self.announce_applied(last, wakes);
-        self.member.node().applied(last);
+        self.member.log.report_applied(last);
         self.snapshots
             .after_batch(&self.machine, &self.member, &self.conf_state, last);
     }
@@ -246,7 +246,7 @@ impl Applier {
             self.conf_state = self.member.membership().conf_state();
             match self
                 .member
-                .node()
+                .log
                 .adopt_configuration(index, self.conf_state.clone())
             {
                 Ok(()) => {}
@@ -260,7 +260,7 @@ impl Applier {
         }
         self.member.log.publish_applied_term(metadata.term);
         self.announce_applied(metadata.index, &mut WakeBatch::default());
-        self.member.node().applied(metadata.index);
+        self.member.log.report_applied(metadata.index);
         self.member.signals.cluster_version.notify_one();
         self.member.signals.snapshot_applied.notify_one();
         self.member.metrics.server.snapshot_apply_in_progress.set(0);
@@ -378,11 +378,11 @@ impl ApplyHost for MemberHost<'_> {
     }
 
     fn take_request(&mut self, id: u64, data: &Bytes) -> Option<(Request, Waiter)> {
-        self.member.log.pending().take_request(id, data)
+        self.member.log.take_request(id, data)
     }
 
     fn take_conf_change_waiter(&mut self, id: u64, data: &Bytes) -> Option<Waiter> {
-        self.member.log.pending().take_conf_change_waiter(id, data)
+        self.member.log.take_conf_change_waiter(id, data)
     }
 
     fn begin_term(&mut self, term: u64) {
@@ -443,7 +443,7 @@ impl ApplyHost for MemberHost<'_> {
         index: u64,
         change: Option<ConfChange>,
     ) -> Result<Option<ConfState>, Fatal> {
-        match self.member.node().apply_conf_change(index, change) {
+        match self.member.log.apply_conf_change(index, change) {
             Ok(state) => {
                 self.conf_state.clone_from(&state);
                 Ok(Some(state))
@@ -462,7 +462,7 @@ impl ApplyHost for MemberHost<'_> {
         if verdict.for_raft.is_some() {
             // Report this before the client gets its response: Raft would reject an immediate next
             // conf change while this one counts as unapplied.
-            self.member.node().applied(index);
+            self.member.log.report_applied(index);
         }
         if let Ok(effect) = &verdict.result {
             self.member.update_peers(effect);

@@ -52,7 +52,7 @@ impl Events for ConsensusHooks {
             return;
         };
         if change.stepped_down() {
-            member.lessor().demote();
+            member.leases.demote();
         }
         member.on_leadership_change(&change);
     }
@@ -81,9 +81,7 @@ impl Events for ConsensusHooks {
 
     fn proposals_refused(&self, ids: &[u64]) {
         if let Some(member) = self.member.get() {
-            for id in ids {
-                member.log.pending().reject(*id, api::Error::NotLeader);
-            }
+            member.log.refuse_proposals(ids);
         }
     }
 

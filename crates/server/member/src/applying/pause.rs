@@ -16,7 +16,7 @@ use threads::roles::Role;
 use crate::WakeBatch;
 use crate::applying::applier::{Applier, ApplyFlow};
 use crate::corruption::records::may_fail_entry;
-use crate::log::pending::{Completion, Waiter};
+use crate::log::{Completion, Waiter};
 
 /// The entry at which apply is paused.
 pub(crate) struct Pause {
@@ -84,9 +84,7 @@ impl Applier {
             return Err(Fatal::CorruptRecord);
         }
         self.machine.fail_entry(Position { index, term })?;
-        self.member.node().applied(index);
-        // A stopped node sends no entries.
-        let _ = self.member.node().compact_to(index);
+        self.member.log.discard_failed_entry(index);
         // After a rollback etcd does not read the marker, but starts its log at the snapshot.
         self.snapshots.force();
         let error = api::Error::Corrupt;

@@ -40,7 +40,9 @@ impl SharedApplier {
         applier.submit(batch);
         if applier.is_paused() {
             // Only the apply thread retries a paused entry, so it must wake up.
-            let _ = (self.batches).push(|queue| queue.push_back(ApplyBatch::default()));
+            let _ = self
+                .batches
+                .push(|queue| queue.push_back(ApplyBatch::default()));
         }
     }
 }
@@ -70,7 +72,7 @@ fn is_cheap(member: &Member, entry: &Entry) -> bool {
     if !is_request || data.len() > MAX_INLINE_BYTES {
         return false;
     }
-    member.log.pending().is_short(data)
+    member.log.is_own_short_request(data)
         || Request::decode(data).is_ok_and(|request| request.op.is_small())
 }
 
@@ -133,7 +135,11 @@ impl ApplyThread {
 
     /// Applies batches until Raft has stopped.
     pub fn run(&self) {
-        while (self.shared.batches).wait(self.is_paused().then_some(PAUSE_POLL_INTERVAL)) {
+        while self
+            .shared
+            .batches
+            .wait(self.is_paused().then_some(PAUSE_POLL_INTERVAL))
+        {
             self.work();
         }
     }

@@ -20,7 +20,7 @@ const RECOVERY: &str = "first ask the other members for their leader, with 'etcd
 /// Warns for as long as the member lacks both a complete log and a leader.
 pub(crate) async fn remind(member: Arc<Member>) {
     while member.corruption.findings().catching_up {
-        if member.node().leader() == 0 {
+        if member.log.leader() == 0 {
             tracing::warn!(
                 recovery = RECOVERY,
                 "the write-ahead log is incomplete; waiting for a leader without voting"
@@ -55,7 +55,7 @@ pub(crate) async fn finish_catching_up(member: &Arc<Member>) {
     let remove = move || files.remove_marker(Marker::IncompleteLog);
     // If the marker stays, the next start catches up once more, which is safe.
     let _ = member.runtime.blocking("marker", remove).await;
-    if member.node().resume_voting().is_ok() {
+    if member.log.resume_voting().is_ok() {
         member
             .corruption
             .update_findings(|findings| findings.catching_up = false);

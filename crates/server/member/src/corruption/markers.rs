@@ -38,11 +38,14 @@ impl Markers {
 
 /// Fills in the leases that the keys of these records are attached to.
 pub(super) fn add_leases(member: &Member, list: &mut CorruptList) {
-    let lessor = member.lessor();
-    for record in &mut list.records {
-        if let Some(expected) = &mut record.expected {
-            expected.lease = lessor.lease_of(&expected.key).unwrap_or(0);
-        }
+    let expected = list.records.iter().filter_map(|it| it.expected.as_ref());
+    let leases = member.leases.leases_of(expected.map(|it| &it.key));
+    let expected = list
+        .records
+        .iter_mut()
+        .filter_map(|it| it.expected.as_mut());
+    for (expected, lease) in expected.zip(leases) {
+        expected.lease = lease.unwrap_or(0);
     }
 }
 
@@ -68,7 +71,9 @@ fn write_corrupt_list(member: &Member, mut list: CorruptList) -> bool {
     // it was still intact, nor see leases older than the list. A failed commit stops the
     // member.
     member.backend.flush().is_ok()
-        && (member.files).update(|dirs, fs| dirs.write_corrupt_list(fs, index, &list))
+        && member
+            .files
+            .update(|dirs, fs| dirs.write_corrupt_list(fs, index, &list))
 }
 
 /// Updates `member/quarantined` to match the findings. Blocks.

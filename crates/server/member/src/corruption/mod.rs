@@ -83,7 +83,10 @@ impl Findings {
     pub fn reason(&self) -> &str {
         let withdrawal = self.withdrawn.as_ref().filter(|_| !self.is_fatal());
         let withdrawal = withdrawal.map(|it| it.reason.as_str());
-        (self.diverged.as_deref().or(withdrawal)).unwrap_or(CORRUPT_RECORD)
+        self.diverged
+            .as_deref()
+            .or(withdrawal)
+            .unwrap_or(CORRUPT_RECORD)
     }
 
     fn is_fatal(&self) -> bool {
@@ -214,7 +217,9 @@ impl Corruption {
                 .diverged
                 .map(|reason| format!("data has diverged: {reason}")),
         );
-        if let Some(withdrawal) = findings.withdrawn.filter(|_| !self.report_only) {
+        if !self.report_only
+            && let Some(withdrawal) = findings.withdrawn
+        {
             errors.push(format!("member has withdrawn: {}", withdrawal.reason));
         }
         if let Some(first) = records.first() {

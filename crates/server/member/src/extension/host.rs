@@ -100,7 +100,7 @@ impl<'a> Host<'a> {
 
     /// Returns the handle for transferring leadership.
     pub fn leader_transfer(&self) -> LeaderTransfer {
-        LeaderTransfer(self.member.node().clone())
+        LeaderTransfer(Arc::clone(&self.member.log))
     }
 
     /// Returns the handle for requests to other members.

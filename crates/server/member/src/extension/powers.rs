@@ -14,6 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::Findings;
 use crate::corruption::{markers, records};
 use crate::files::Files;
+use crate::log::Log;
 use crate::space::Space;
 use crate::{Event, Member};
 
@@ -101,24 +102,23 @@ impl Defragmenter {
 }
 
 /// Transfers leadership from or to this member.
-pub struct LeaderTransfer(pub(super) consensus::Node);
+pub struct LeaderTransfer(pub(super) Arc<Log>);
 
 impl LeaderTransfer {
     /// Starts a transfer to a voter. Proposals are blocked until it ends.
     pub fn start(&self, to: u64) {
         // A stopped node is no longer the leader anyway.
-        let _ = self.0.transfer_leader(to);
+        let _ = self.0.transfer_leadership(to);
     }
 
     /// Asks the leader for a transfer to this member. The request may be lost.
     pub fn request(&self) {
-        let _ = self.0.request_leadership();
+        self.0.request_leadership();
     }
 
     /// Sets whether this member lets the other voters campaign first.
     pub fn avoid_leadership(&self, avoids: bool) {
-        // A stopped node does not campaign.
-        let _ = self.0.avoid_leadership(avoids);
+        self.0.avoid_leadership(avoids);
     }
 }
 
@@ -158,7 +158,9 @@ impl MarkerFile {
     pub fn read<H: DeserializeOwned>(&self) -> Option<(H, bool)> {
         let Files { fs, dirs } = &self.0;
         let marker = dirs.backup_marker(fs.as_ref())?;
-        let is_own = (fs.id(&dirs.member)).is_ok_and(|id| id.inode == marker.directory);
+        let is_own = fs
+            .id(&dirs.member)
+            .is_ok_and(|id| id.inode == marker.directory);
         Some((marker.history, is_own))
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb::{AlarmMember, ResponseHeader};
 use api::stelepb::Watcher;
 use apply::{Digests, Fingerprints, Quota};
+use bytes::Bytes;
 use member_api::{Caller, ShutdownNotice, State as _};
 use membership::Membership;
 use metrics::Metrics;
@@ -87,7 +88,7 @@ impl MemberView {
 
     /// Returns the ID of the leader, or 0 if none is known.
     pub fn leader(&self) -> u64 {
-        self.member.node().leader()
+        self.member.log.leader()
     }
 
     /// Returns whether this member is the leader.
@@ -97,13 +98,13 @@ impl MemberView {
 
     /// Returns the status of Raft.
     pub fn raft_status(&self) -> consensus::Status {
-        self.member.node().status()
+        self.member.log.status()
     }
 
     /// Returns the replication progress of the members; empty once Raft has stopped. Blocks for one
     /// iteration of the Ready loop.
     pub fn progress(&self) -> Vec<consensus::MemberProgress> {
-        self.member.node().progress().unwrap_or_default()
+        self.member.log.progress().unwrap_or_default()
     }
 
     /// Returns the members that respond to this leader and have nearly all of its log.
@@ -143,7 +144,7 @@ impl MemberView {
 
     /// Returns whether the member has neither a leader nor applied what its log has as committed.
     pub fn is_replaying_alone(&self) -> bool {
-        let status = self.member.node().status();
+        let status = self.member.log.status();
         status.leader == 0 && self.applied() < status.committed
     }
 
@@ -277,8 +278,24 @@ impl Inspector {
         &self.0.store
     }
 
-    /// Locks the lessor for reading.
-    pub fn lessor(&self) -> impl Deref<Target = lease::Lessor> {
-        self.0.lessor()
+    /// Returns the IDs of all leases, in the order of their expiry.
+    pub fn lease_ids(&self) -> Vec<i64> {
+        let (listing, _) = self.0.leases.list();
+        listing.sorted()
+    }
+
+    /// Returns the granted TTL of a lease in seconds, if it exists.
+    pub fn granted_ttl(&self, id: i64) -> Option<i64> {
+        self.0.leases.granted_ttl(id)
+    }
+
+    /// Returns the number of a lease's keys, and up to `limit` of them in arbitrary order.
+    pub fn lease_keys(&self, id: i64, limit: usize) -> (usize, Vec<Bytes>) {
+        self.0.leases.keys(id, limit)
+    }
+
+    /// Returns whether a lease has between one and `max_keys` keys, and all of them are in `ranges`.
+    pub fn is_lease_within(&self, id: i64, ranges: &mvcc::KeyRanges, max_keys: usize) -> bool {
+        self.0.leases.is_within(id, ranges, max_keys)
     }
 }

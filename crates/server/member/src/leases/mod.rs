@@ -1,8 +1,13 @@
 //! The lease state of a member: the lessor, the leader's [`rounds`], and the follower's [`queue`].
 //!
-//! [`Leases`] knows nothing of clients, permissions or the membership. The module `renewals` supplies
-//! those, and does the waiting and the forwarding that its decisions ask for.
+//! [`Leases`] knows nothing of clients or the membership. The module `renewals` supplies those, and
+//! does the waiting and the forwarding that its decisions ask for.
+//!
+//! Architecture invariant: no guard of the lessor leaves this module, so no caller can hold the lock
+//! that apply needs. The state machine shares the lessor, and alone changes which leases and keys exist.
 
+mod expiry;
+mod lookup;
 mod queue;
 mod rounds;
 
@@ -10,14 +15,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::raftpb::{Entry, EntryType};
-use consensus::{Node, Role};
 use lease::{Arrival, Decision, Lessor, Need, Outcome, Present, Situation, Verdict, Window};
-use primitives::{Mutex, MutexGuard};
+use primitives::Mutex;
 
-pub(crate) use self::queue::{Batch, Queue};
+pub(crate) use self::queue::Batch;
+use self::queue::Queue;
 pub(crate) use self::rounds::Patience;
 use self::rounds::Rounds;
 use crate::Runtime;
+use crate::log::Log;
 
 /// The decision on the renewals of a batch.
 #[derive(Debug)]
@@ -36,7 +42,7 @@ pub(crate) struct Leases {
     /// Locked after the lessor.
     rounds: Mutex<Rounds>,
     queue: Queue,
-    node: Node,
+    log: Arc<Log>,
     runtime: Arc<dyn Runtime>,
     /// The origin of the lessor's clock.
     epoch: Instant,
@@ -46,7 +52,7 @@ pub(crate) struct Leases {
 impl Leases {
     pub fn new(
         lessor: Arc<Mutex<Lessor>>,
-        node: Node,
+        log: Arc<Log>,
         runtime: Arc<dyn Runtime>,
         epoch: Instant,
         election_timeout: Duration,
@@ -55,7 +61,7 @@ impl Leases {
             lessor,
             rounds: Mutex::default(),
             queue: Queue::default(),
-            node,
+            log,
             runtime,
             epoch,
             election_timeout,
@@ -66,33 +72,23 @@ impl Leases {
         self.runtime.since(self.epoch)
     }
 
-    fn led_term(&self) -> Option<u64> {
-        let status = self.node.status();
-        (status.role == Role::Leader).then_some(status.term)
-    }
-
-    /// Locks the lessor.
-    pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
-        self.lessor.lock()
-    }
-
-    /// Returns the renewals that wait to be forwarded.
-    pub fn queue(&self) -> &Queue {
-        &self.queue
-    }
-
     /// Restarts all leases if this member leads `term`, and returns whether it does.
     pub fn promote(&self, term: u64) -> bool {
         // Check the role under the lessor lock. A loss of leadership is published before the lessor
         // is demoted, so a demotion cannot slip in between the check and the promotion and be
         // undone.
-        let mut lessor = self.lessor();
-        let leads = self.led_term() == Some(term);
+        let mut lessor = self.lessor.lock();
+        let leads = self.log.led_term() == Some(term);
         if leads {
             lessor.promote(term, self.now(), lease::extension(self.election_timeout));
             self.rounds.lock().quorum_heard_at = self.now();
         }
         leads
+    }
+
+    /// Stops the timers of all leases, because this member no longer leads.
+    pub fn demote(&self) {
+        self.lessor.lock().demote();
     }
 
     /// Notes the grants and revocations among the entries that this leader is about to replicate.
@@ -113,7 +109,7 @@ impl Leases {
 
     fn present(&self, applied: u64) -> Present {
         Present {
-            led_term: self.led_term(),
+            led_term: self.log.led_term(),
             applied,
             now: self.now(),
         }
@@ -121,7 +117,7 @@ impl Leases {
 
     /// Decides a renewal that waits for whatever it needs.
     pub fn decide_alone(&self, id: i64, arrival: &Arrival, applied: u64) -> Decision {
-        let mut lessor = self.lessor();
+        let mut lessor = self.lessor.lock();
         let rounds = self.rounds.lock();
         let present = self.present(applied);
         rounds.machine.decide(&mut lessor, id, arrival, &present)
@@ -129,7 +125,7 @@ impl Leases {
 
     /// Decides a batch, which waits only for the promotion and for a round.
     pub fn decide_batch(&self, ids: &[i64], arrival: &Arrival, applied: u64) -> BatchDecision {
-        let mut lessor = self.lessor();
+        let mut lessor = self.lessor.lock();
         let rounds = self.rounds.lock();
         let present = self.present(applied);
         let mut verdicts = Vec::with_capacity(ids.len());
@@ -154,8 +150,8 @@ impl Leases {
     /// Renews a lease that arrived `at`, if this member is the sole voter and nothing must be awaited.
     pub fn renew_as_sole_voter(&self, id: i64, at: Instant, applied: u64) -> Option<Outcome> {
         let situation = Situation {
-            term: self.node.term(),
-            committed: self.node.read_index_now()?,
+            term: self.log.term(),
+            committed: self.log.committed_as_sole_voter()?,
             has_quorum: true,
             window: Window::Closed,
             is_transferring: false,
@@ -166,7 +162,7 @@ impl Leases {
             applied,
             now: at.saturating_duration_since(self.epoch),
         };
-        let mut lessor = self.lessor();
+        let mut lessor = self.lessor.lock();
         let rounds = self.rounds.lock();
         let arrival = rounds.machine.arrive(&situation, present.now);
         match rounds.machine.decide(&mut lessor, id, &arrival, &present) {

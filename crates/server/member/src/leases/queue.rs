@@ -7,6 +7,7 @@ use lease::Verdict;
 use primitives::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
+use super::Leases;
 use crate::log::waiter::{Slot, WakeBatch};
 
 /// Maximum number of renewals that wait for the next batch.
@@ -17,7 +18,7 @@ const POOLED_CONNECTIONS: usize = 16;
 
 /// Gathers the renewals of all streams into batches.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(super) struct Queue {
     next: Mutex<Batch>,
     /// Signals the first renewal of a batch.
     queued: Notify,
@@ -37,17 +38,17 @@ impl Default for Queue {
     }
 }
 
-impl Queue {
+impl Leases {
     /// Adds leases to the next batch unless it is full, and returns a verdict for each.
-    pub async fn renew(&self, ids: &[i64]) -> Vec<Verdict> {
+    pub async fn renew_in_next_batch(&self, ids: &[i64]) -> Vec<Verdict> {
         let (slot, verdicts) = Slot::new();
         {
-            let mut batch = self.next.lock();
+            let mut batch = self.queue.next.lock();
             if batch.ids.len() + ids.len() > MAX_WAITING_RENEWALS {
                 return vec![Verdict::RenewAlone; ids.len()];
             }
             if batch.callers.is_empty() {
-                self.queued.notify_one();
+                self.queue.queued.notify_one();
             }
             batch.ids.extend(ids);
             batch.callers.push((ids.len(), slot));
@@ -57,25 +58,25 @@ impl Queue {
 
     /// Waits until renewals are queued, and takes all of them.
     pub async fn next_batch(&self) -> Batch {
-        self.queued.notified().await;
-        std::mem::take(&mut *self.next.lock())
+        self.queue.queued.notified().await;
+        std::mem::take(&mut *self.queue.next.lock())
     }
 
     /// Takes one of the [`POOLED_CONNECTIONS`], if any is free.
     pub fn borrow_connection(&self) -> Option<SemaphorePermit<'_>> {
-        self.pool.try_acquire().ok()
+        self.queue.pool.try_acquire().ok()
     }
 
     /// Puts `urls` into the order in which to try them, and returns the turn of the first.
-    pub fn order(&self, urls: &mut [String]) -> usize {
-        let turn = self.turn.load(Ordering::Relaxed);
+    pub fn order_urls(&self, urls: &mut [String]) -> usize {
+        let turn = self.queue.turn.load(Ordering::Relaxed);
         urls.rotate_left(turn % urls.len().max(1));
         turn
     }
 
     /// Ends `turn`. Several requests that fail at the same URL move on only once.
-    pub fn move_on(&self, turn: usize) {
-        self.turn.fetch_max(turn + 1, Ordering::Relaxed);
+    pub fn end_turn(&self, turn: usize) {
+        self.queue.turn.fetch_max(turn + 1, Ordering::Relaxed);
     }
 }
 

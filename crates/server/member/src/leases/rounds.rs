@@ -109,7 +109,7 @@ impl Leases {
         let requested = {
             let now = self.now();
             let mut rounds = self.rounds.lock();
-            if rounds.machine.is_answered(arrival, round) || self.led_term().is_none() {
+            if rounds.machine.is_answered(arrival, round) || self.log.led_term().is_none() {
                 return Ok(());
             }
             let silence = now.saturating_sub(rounds.quorum_heard_at);
@@ -130,7 +130,7 @@ impl Leases {
 
     fn send_round(&self, round: Option<Stamp>) {
         if let Some(round) = round {
-            self.node.confirm_leadership(round);
+            self.log.send_heartbeats(round);
         }
     }
 }

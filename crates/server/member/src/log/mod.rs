@@ -1,16 +1,23 @@
 //! The replicated log, as requests use it: they propose entries, and wait until entries are applied.
 //!
 //! Architecture invariant: nothing here refers to the member. The log knows neither keys nor
-//! permissions, so its callers authorize a request first.
+//! permissions, so its callers authorize a request first. It lends out neither the Raft node nor the
+//! pending proposals: whatever the member does with them is a method of [`Log`].
 
+mod applying;
+mod elections;
+mod failover;
 mod ids;
 pub(crate) mod overload;
-pub(crate) mod pending;
+mod pending;
 mod proposer;
 mod read_index;
 mod read_rounds;
 mod reads;
 mod route;
+mod status;
+#[cfg(test)]
+mod testing;
 pub(crate) mod waiter;
 
 use std::sync::Arc;
@@ -22,12 +29,12 @@ use consensus::Node;
 use metrics::Metrics;
 
 use self::ids::IdGenerator;
-use self::proposer::Proposer;
+use self::pending::Pending;
+pub(crate) use self::pending::{ApplyTiming, Completion, Waiter};
 use self::read_index::PendingReads;
 use self::read_rounds::ReadRounds;
 pub(crate) use self::reads::Read;
 use self::route::Route;
-use self::waiter::WakeBatch;
 use crate::compat::Baseline;
 use crate::serving::Serving;
 use crate::{Environment, Limits, Runtime, Settings};
@@ -36,7 +43,8 @@ use crate::{Environment, Limits, Runtime, Settings};
 pub(crate) struct Log {
     member_id: u64,
     node: Node,
-    proposer: Proposer,
+    ids: IdGenerator,
+    pending: Pending,
     reads: Arc<ReadRounds>,
     route: Route,
     applied: AtomicU64,
@@ -76,7 +84,8 @@ impl Log {
         Self {
             member_id,
             node: parts.node,
-            proposer: Proposer::new(ids),
+            ids,
+            pending: Pending::default(),
             reads,
             route: Route::default(),
             applied: AtomicU64::new(parts.applied),
@@ -88,11 +97,6 @@ impl Log {
             metrics: Arc::clone(&parts.env.metrics),
             epoch: parts.epoch,
         }
-    }
-
-    /// Returns the Raft node.
-    pub fn node(&self) -> &Node {
-        &self.node
     }
 
     /// Returns the oldest release that must be able to apply the proposals.
@@ -111,25 +115,15 @@ impl Log {
         self.applied_term.load(Ordering::Acquire)
     }
 
-    /// Sets the term of the last applied entry.
-    pub fn publish_applied_term(&self, term: u64) {
-        // Every response reads this cache line, so it is written only when the term changes.
-        if self.applied_term() != term {
-            self.applied_term.store(term, Ordering::Release);
-        }
-    }
-
-    /// Sets the applied index, and then wakes the reads that have waited for it.
-    pub fn publish_applied(&self, index: u64) {
-        self.applied.store(index, Ordering::Release);
-        // Reads may block on the disk, so they always run on their own threads.
-        self.reads.pending.applied(index, &mut WakeBatch::default());
-    }
-
     /// Fails all current and future proposals and reads with `Stopped`.
     pub fn fail_requests(&self) {
-        self.pending().fail_all(&Error::Stopped);
+        self.pending.fail_all(&Error::Stopped);
         self.reads.pending.fail_all(&Error::Stopped);
+    }
+
+    /// Stops Raft, and waits until the appended entries are durable.
+    pub fn stop(&self) {
+        self.node.stop();
     }
 
     fn check_running(&self) -> Result<(), Error> {

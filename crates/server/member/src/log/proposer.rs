@@ -13,7 +13,6 @@ use consensus::{Handoff, Proposal};
 use metrics::{Metrics, op_name, slowlog};
 use prost::Message as _;
 
-use super::ids::IdGenerator;
 use super::pending::{ApplyTiming, Completion, Outcome, Pending, Proposed};
 use super::waiter::Wait;
 use super::{Log, overload};
@@ -22,12 +21,6 @@ use super::{Log, overload};
 const MAX_APPLY_GAP: u64 = 5000;
 /// The limit for lease revocations and compactions. It is higher because they free resources.
 const MAX_PRIORITY_GAP: u64 = 2 * MAX_APPLY_GAP;
-
-/// The proposals of this member that are on their way.
-pub(super) struct Proposer {
-    ids: IdGenerator,
-    pending: Pending,
-}
 
 /// Withdraws a proposal when its caller leaves. One that Raft has taken is not proposed again.
 struct Withdrawal<'a> {
@@ -84,24 +77,33 @@ const fn is_timeout(outcome: &Outcome) -> bool {
     )
 }
 
-impl Proposer {
-    pub fn new(ids: IdGenerator) -> Self {
-        Self {
-            ids,
-            pending: Pending::default(),
-        }
-    }
-}
-
 impl Log {
     /// Returns a new ID for a request, or for a lease whose client does not choose one.
     pub fn next_id(&self) -> u64 {
-        self.proposer.ids.next()
+        self.ids.next()
     }
 
-    /// Returns the proposals that wait for their entry to be applied.
-    pub fn pending(&self) -> &Pending {
-        &self.proposer.pending
+    /// Returns the number of proposals that etcd would count as pending.
+    pub fn count_pending(&self) -> usize {
+        self.pending.count_submitted(self.leader() != 0)
+    }
+
+    /// Fails the proposals that have outlasted the request timeout. `error` maps the start of each to
+    /// its error.
+    pub fn expire_proposals(&self, now: Instant, error: impl Fn(Instant) -> Error) {
+        self.pending.expire(now, self.limits.request_timeout, error);
+    }
+
+    /// Fails the proposals that this member could not append as the leader of their term.
+    pub fn refuse_proposals(&self, ids: &[u64]) {
+        for id in ids {
+            self.pending.reject(*id, Error::NotLeader);
+        }
+    }
+
+    /// Offers the proposals again that the write gate has delayed.
+    pub fn retry_delayed(&self) {
+        self.node.retry_delayed();
     }
 
     /// Delays a proposal while too many entries wait to be applied.
@@ -132,7 +134,7 @@ impl Log {
         } else {
             MAX_APPLY_GAP
         };
-        if self.node.status().committed > applied + gap {
+        if self.committed() > applied + gap {
             return Err(Error::TooManyRequests);
         }
         Ok(())
@@ -160,7 +162,7 @@ impl Log {
         let started = self.runtime.now();
         let proposed = Proposed::Request(data.clone(), request);
         let handoff = self.new_handoff();
-        let wait = self.pending().register(id, proposed, &handoff, started);
+        let wait = self.pending.register(id, proposed, &handoff, started);
         let unsettled = Unsettled(Some(&self.metrics));
         let submit = |handoff| {
             self.submit(Proposal {
@@ -174,7 +176,7 @@ impl Log {
         let completion = if term.is_some() {
             // A decision ends with its term. With a hand-off of its own, it is never proposed again.
             if let Err(error) = submit(Handoff::default()) {
-                self.pending().reject(id, error);
+                self.pending.reject(id, error);
             }
             wait.await
         } else {
@@ -194,7 +196,7 @@ impl Log {
         let proposed = Proposed::ConfChange(change.encode_to_vec().into());
         let handoff = self.new_handoff();
         let now = self.runtime.now();
-        let wait = self.pending().register(change.id, proposed, &handoff, now);
+        let wait = self.pending.register(change.id, proposed, &handoff, now);
         let submit = |handoff| {
             let queued = self.node.propose_conf_change(change.clone(), handoff);
             queued.map_err(|_| Error::Stopped)
@@ -224,7 +226,7 @@ impl Log {
         submit: impl Fn(Handoff) -> Result<(), Error>,
     ) -> Completion {
         let mut withdrawal = Withdrawal {
-            pending: self.pending(),
+            pending: &self.pending,
             id,
             handoff,
             is_complete: false,
@@ -243,7 +245,7 @@ impl Log {
                 submitted = Box::pin(overload::retry(&*self.runtime, bytes, submit)).await;
             }
             if let Err(error) = submitted {
-                self.pending().reject(id, error);
+                self.pending.reject(id, error);
             }
             wait.await
         };

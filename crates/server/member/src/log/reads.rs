@@ -41,7 +41,7 @@ impl Log {
 
     /// Waits, for at most `limit`, until the current commit index is applied locally.
     pub async fn wait_applied_committed(&self, limit: Duration) -> Result<(), Error> {
-        let index = self.node.status().committed;
+        let index = self.committed();
         self.wait_applied_for(index, limit).await
     }
 

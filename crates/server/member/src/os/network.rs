@@ -55,8 +55,12 @@ impl Network for SocketNetwork {
         self.transport.active_since(id)
     }
 
-    fn is_etcd(&self, id: Option<u64>) -> bool {
+    fn is_etcd(&self, id: u64) -> bool {
         self.transport.is_etcd(id)
+    }
+
+    fn has_etcd_peer(&self) -> bool {
+        self.transport.has_etcd_peer()
     }
 
     fn active_peers(&self) -> usize {

@@ -14,7 +14,7 @@ use crate::Member;
 pub(crate) async fn fail_after_grace(member: Arc<Member>, former: Leadership) {
     let limits = &member.limits;
     member.runtime.sleep(limits.election_timeout / 10).await;
-    let status = member.node().status();
+    let status = member.log.status();
     // A transfer loses no proposal. A former leader that is still connected may only be paused, and
     // then passes them on when it resumes.
     if status.transfer_term > former.term || member.network.active_since(former.leader).is_some() {
@@ -25,7 +25,6 @@ pub(crate) async fn fail_after_grace(member: Arc<Member>, former: Leadership) {
         .log
         .wait_applied_for(status.last_index, limits.request_timeout);
     if applied.await.is_ok() {
-        let pending = member.log.pending();
-        pending.fail_taken_in(former.term, &api::Error::TimeoutLeaderFail);
+        member.log.fail_proposals_of(former.term);
     }
 }

@@ -67,7 +67,7 @@ impl Tracker {
 async fn propose_again(member: Arc<Member>, term: u64, later: Arc<Mutex<Footprint>>) {
     let log = &member.log;
     let max_age = member.limits.election_timeout;
-    if !log.pending().has_taken_in(term) {
+    if !log.has_proposals_of(term) {
         return;
     }
     let caught_up = async {
@@ -77,23 +77,17 @@ async fn propose_again(member: Arc<Member>, term: u64, later: Arc<Mutex<Footprin
     if member.runtime.timeout(max_age, caught_up).await != Some(true) {
         return;
     }
-    let proposals = {
+    let repeated = {
         let mut later = later.lock();
         // Newer writes of this member may be ahead in the queue.
-        log.pending().visit_outside(term, |it| later.add(&it.op));
+        log.visit_requests_outside(term, |it| later.add(&it.op));
         let may_repeat = |started, request: &Request| {
             member.runtime.since(started) < max_age && !later.overlaps(&Footprint::of(&request.op))
         };
-        log.pending().release_taken_in(term, may_repeat)
+        log.propose_again(term, may_repeat)
     };
     drop(later);
-    let handoffs: Vec<_> = proposals.iter().map(|it| it.handoff.clone()).collect();
-    // One batch shares its messages, whereas one message for each write could overflow the stream.
-    // If the node's queue is full, the writes time out, as they would in etcd after a change of leader.
-    let _ = log.node().propose(proposals);
     // The comparison does not hold for a write that the node delays, for example until another election.
     member.runtime.sleep(max_age / 10).await;
-    for held in handoffs.iter().filter(|it| !it.is_claimed()) {
-        held.claim();
-    }
+    repeated.withdraw_held();
 }

@@ -100,9 +100,12 @@ impl Attempt<'_> {
     /// Ends the hold. An attempt that enters is counted like any other proposal.
     pub fn end(mut self, has_entered: bool) {
         let member = self.member;
-        let Some(write) = self.write.take().filter(|_| !has_entered) else {
+        let Some(write) = self.write.take() else {
             return;
         };
+        if has_entered {
+            return;
+        }
         let now = member.runtime.now();
         let has_failed = member.refused_writes.0.lock().refuse(write, now);
         if has_failed {

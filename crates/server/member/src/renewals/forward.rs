@@ -31,12 +31,12 @@ impl Member {
         leader: u64,
         ids: &[i64],
     ) -> Result<Vec<Verdict>, Error> {
-        if self.network.is_etcd(Some(leader)) || self.is_stopping() {
+        if self.network.is_etcd(leader) || self.is_stopping() {
             return Ok(vec![Verdict::RenewAlone; ids.len()]);
         }
-        let verdicts = self.leases.queue().renew(ids).await;
+        let verdicts = self.leases.renew_in_next_batch(ids).await;
         let has_failed = verdicts.iter().all(|it| *it == Verdict::RenewAlone);
-        if has_failed && self.node().leader() != leader {
+        if has_failed && self.log.leader() != leader {
             return Err(Error::NotPrimaryLessor);
         }
         Ok(verdicts)
@@ -55,7 +55,7 @@ impl Member {
                     round_trip = took;
                     continue;
                 }
-                batch = self.leases.queue().next_batch(), if has_room => {
+                batch = self.leases.next_batch(), if has_room => {
                     in_flight.push(self.send_batch(batch));
                 }
             }
@@ -78,14 +78,14 @@ impl Member {
         // connection and a fresh round take up to six round trips.
         let timeout = self.limits.election_timeout;
         let began = self.runtime.now();
-        let turn = self.leases.queue().order(&mut urls);
+        let turn = self.leases.order_urls(&mut urls);
         let requests = batch.ids().chunks(MAX_BATCH_RENEWALS);
         let requests = requests.map(|ids| self.network.renew_leases(&urls, ids, timeout));
         let responses = self.runtime.timeout(timeout, try_join_all(requests));
         if let Some(responses) = self.unless_leader_changes(responses).await {
             match responses {
                 Some(Ok(verdicts)) => batch.complete(verdicts.into_iter().flatten()),
-                Some(Err(_)) | None => self.leases.queue().move_on(turn),
+                Some(Err(_)) | None => self.leases.end_turn(turn),
             }
         }
         self.runtime.since(began)
@@ -94,7 +94,7 @@ impl Member {
     /// Forwards one renewal in etcd's protocol. Fails with `NotPrimaryLessor` if it must be repeated.
     pub(super) async fn forward_alone(&self, id: i64) -> Result<Outcome, Error> {
         let mut urls = self.leader_urls().unwrap_or_default();
-        for (turn, url) in (self.leases.queue().order(&mut urls)..).zip(urls) {
+        for (turn, url) in (self.leases.order_urls(&mut urls)..).zip(urls) {
             let forwarded = self
                 .network
                 .renew_lease(&url, id, self.limits.request_timeout);
@@ -106,7 +106,7 @@ impl Member {
                 Some(Err(error)) => {
                     tracing::debug!(url, %error, "failed to renew a lease at the leader");
                     if !matches!(error, ForwardError::Remote(_)) {
-                        self.leases.queue().move_on(turn);
+                        self.leases.end_turn(turn);
                     }
                 }
                 None => break,

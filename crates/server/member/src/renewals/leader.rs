@@ -79,8 +79,8 @@ impl Member {
     }
 
     fn begin_attempt(&self, origin: Origin, deadline: Instant) -> Attempt {
-        let status = self.node().status();
-        let is_sole_voter = self.node().read_index_now().is_some();
+        let status = self.log.status();
+        let is_sole_voter = self.log.committed_as_sole_voter().is_some();
         let origin_completes_quorum =
             origin == Origin::Etcd && self.is_quorum_with_any_peer(&status);
         let situation = Situation {
@@ -102,7 +102,7 @@ impl Member {
     fn renewal_window(&self) -> Window {
         if self.limits.fast_renewals {
             Window::Full
-        } else if self.network.is_etcd(None) {
+        } else if self.network.has_etcd_peer() {
             Window::Short
         } else {
             Window::Closed
@@ -145,9 +145,9 @@ impl Member {
 
     /// Takes the place of a round while a member runs etcd 3.0, which answers none.
     async fn confirm_through_log(&self) {
-        let term = self.node().term();
+        let term = self.log.term();
         let round = self.leases.begin_round();
-        if self.confirm_leadership().await && self.node().term() == term {
+        if self.confirm_leadership().await && self.log.term() == term {
             self.leases.round_answered(term, round);
         }
     }

@@ -63,7 +63,7 @@ impl Member {
         mode: Mode,
         deadline: Instant,
     ) -> Result<Vec<Verdict>, Error> {
-        let leader = self.node().leader();
+        let leader = self.log.leader();
         if leader == 0 {
             return Err(Error::NotPrimaryLessor);
         }
@@ -90,11 +90,7 @@ impl Member {
         let info = self.identify(caller).await?;
         // A check visits every key of the lease, and a batch may repeat one lease thousands of times.
         for id in ids.iter().collect::<BTreeSet<_>>() {
-            let lessor = self.lessor();
-            let keys = |lease| lessor.keys(lease).into_iter().flatten();
-            self.auth
-                .permissions()
-                .check_lease_write((&info).into(), *id, &keys)?;
+            self.leases.check_write(&self.auth, (&info).into(), *id)?;
         }
         Ok(())
     }

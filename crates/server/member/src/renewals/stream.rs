@@ -55,7 +55,10 @@ impl Request {
 /// each repetition would otherwise cause the next.
 fn forget_outdated(requests: &mut VecDeque<Request>, now: Instant) -> Vec<usize> {
     let mut forgotten = Vec::new();
-    if (requests.front()).is_some_and(|it| it.age(now) > Some(it.max_age)) {
+    if requests
+        .front()
+        .is_some_and(|it| it.age(now) > Some(it.max_age))
+    {
         for (at, request) in requests.iter_mut().enumerate() {
             request.max_age = 2 * MAX_AGE;
             if request.age(now).is_some() {
@@ -128,13 +131,13 @@ impl<'a> Stream<'a> {
     /// Returns a free connection, with its permit if it is pooled. A stream never waits for the pool,
     /// because its own connection gives it the rate that it would have with etcd.
     fn find_connection(&self) -> Option<(Connection, Option<SemaphorePermit<'a>>)> {
-        if self.member.node().leader() == self.member.id {
+        if self.member.log.leader() == self.member.id {
             return Some((Connection::Unneeded, None));
         }
         if !self.uses_own_connection {
             return Some((Connection::Own, None));
         }
-        let permit = self.member.leases.queue().borrow_connection()?;
+        let permit = self.member.leases.borrow_connection()?;
         Some((Connection::Pooled, Some(permit)))
     }
 

@@ -176,7 +176,7 @@ impl Member {
 
     pub(crate) async fn promote_as_leader(&self, id: u64) -> Result<(), api::Error> {
         self.log.wait_applied_committed(APPLY_TIMEOUT).await?;
-        let progress = self.node().progress().map_err(|_| api::Error::Stopped)?;
+        let progress = self.log.progress().map_err(|_| api::Error::Stopped)?;
         let matched = |id: u64| progress.iter().find(|p| p.id == id).map(|p| p.matched);
         let learner = matched(id).ok_or(api::Error::MemberNotFound)?;
         let leader = matched(self.id).unwrap_or(0);

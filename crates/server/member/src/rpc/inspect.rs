@@ -107,8 +107,10 @@ impl Member {
         is_root: bool,
         request: &UsageRequest,
     ) -> Result<Vec<LimitUsage>, Error> {
-        let is_wanted = is_root && request.from.is_empty();
-        let Some(guard) = self.extensions.guard().filter(|_| is_wanted) else {
+        if !is_root || !request.from.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Some(guard) = self.extensions.guard() else {
             return Ok(Vec::new());
         };
         let prefix = request.prefix.clone();

@@ -118,16 +118,12 @@ impl Lease for Member {
 impl Member {
     /// Returns the IDs of all leases, in the order of their expiry.
     async fn list_leases(&self) -> Vec<i64> {
-        let (listing, revoking_after) = {
-            let lessor = self.lessor();
-            let applied = lessor.revoking().map(|_| self.applied());
-            (lessor.leases(), applied)
-        };
-        if let Some(applied) = revoking_after {
+        let (listing, revoked_by) = self.leases.list();
+        if let Some(index) = revoked_by {
             // A client that misses a lease must not find its keys afterwards. If apply stalls, the
             // listing is still served, as in etcd.
             let limit = self.limits.request_timeout;
-            let _ = self.log.wait_applied_for(applied + 1, limit).await;
+            let _ = self.log.wait_applied_for(index, limit).await;
         }
         listing.sorted()
     }
@@ -144,10 +140,7 @@ impl Member {
             return Ok(());
         }
         let info = self.identify(caller).await?;
-        let lessor = self.lessor();
-        let permissions = self.auth.permissions();
-        let keys = |lease| lessor.keys(lease).into_iter().flatten();
-        (ids.iter()).try_for_each(|id| permissions.check_lease_read((&info).into(), *id, &keys))
+        self.leases.check_reads(&self.auth, (&info).into(), ids)
     }
 
     /// Fails unless the caller may read the keys in the leader's response. If both they and their
@@ -159,14 +152,16 @@ impl Member {
     ) -> Result<(), api::Error> {
         let response = &found.lease;
         // The lock is taken for each key, because a lease may have millions, and apply needs it.
-        let is_known = |key: &Bytes| self.lessor().lease_of(key) == Some(response.id);
+        let is_known = |key: &Bytes| self.leases.lease_of(key) == Some(response.id);
         if found.auth_revision > self.enabled_auth_revision() && !response.keys.iter().all(is_known)
         {
             self.linearizable().await?;
         }
         let info = self.identify(caller).await?;
         let keys = |_| &response.keys;
-        (self.auth.permissions()).check_lease_read((&info).into(), response.id, &keys)
+        self.auth
+            .permissions()
+            .check_lease_read((&info).into(), response.id, &keys)
     }
 
     /// Returns the revision of the permissions, or 0 if authentication is off.
@@ -180,8 +175,7 @@ impl Member {
 
     /// Waits until all committed entries are applied, because any write may attach a key to lease `id`.
     async fn wait_before_lookup(&self, id: i64) -> Result<(), api::Error> {
-        self.wait_for_entry(id, self.node().status().committed)
-            .await
+        self.wait_for_entry(id, self.log.committed()).await
     }
 
     /// Waits until the committed entry `index` is applied, for a request about lease `id`.
@@ -191,7 +185,7 @@ impl Member {
     pub(crate) async fn wait_for_entry(&self, id: i64, index: u64) -> Result<(), api::Error> {
         let deadline = self.runtime.now() + self.limits.request_timeout;
         loop {
-            let awaits_wal = id != 0 && self.node().status().committable < index;
+            let awaits_wal = id != 0 && self.log.status().committable < index;
             match self.log.wait_applied_for(index, APPLY_TIMEOUT).await {
                 Err(api::Error::TimeoutWaitAppliedIndex)
                     if awaits_wal && self.is_leader() && self.runtime.now() < deadline => {}
@@ -206,7 +200,7 @@ impl Member {
             Err(api::Error::Stopped)
         } else if self.runtime.now() < deadline {
             Ok(())
-        } else if self.node().leader() == 0 {
+        } else if self.log.leader() == 0 {
             Err(api::Error::NoLeader)
         } else {
             Err(api::Error::Timeout)
@@ -276,13 +270,7 @@ impl Member {
         &self,
         request: &pb::LeaseTimeToLiveRequest,
     ) -> Result<LeaseLookup, lease::Error> {
-        let lessor = self.lessor();
-        let time = lessor.time_to_live(request.id, self.now())?;
-        let mut keys = Vec::new();
-        if request.keys {
-            keys = lessor.keys(request.id)?.cloned().collect();
-        }
-        drop(lessor);
+        let (time, keys) = self.leases.time_to_live(request.id, request.keys)?;
         let lease = pb::LeaseTimeToLiveResponse {
             header: None,
             id: request.id,

@@ -42,9 +42,9 @@ impl Maintenance for Member {
         let header = self.header();
         // Read first, so that it never exceeds the commit index.
         let applied = self.applied();
-        let node = self.node().status();
+        let raft = self.log.status();
         let mut errors = Vec::new();
-        if node.leader == 0 {
+        if raft.leader == 0 {
             errors.push(api::Error::NoLeader.text().to_owned());
         }
         for alarm in self.alarms.list() {
@@ -62,8 +62,8 @@ impl Maintenance for Member {
             header: Some(header),
             version: self.release.to_string(),
             db_size: self.backend.size() as i64,
-            leader: node.leader,
-            raft_index: node.committable,
+            leader: raft.leader,
+            raft_index: raft.committable,
             raft_term: header.raft_term,
             raft_applied_index: applied,
             errors,
@@ -202,11 +202,11 @@ impl Maintenance for Member {
         if target == self.id {
             return Ok(());
         }
-        self.node()
-            .transfer_leader(target)
+        self.log
+            .transfer_leadership(target)
             .map_err(|_| api::Error::Stopped)?;
         let deadline = self.runtime.now() + self.limits.request_timeout;
-        while self.node().leader() != target {
+        while self.log.leader() != target {
             if self.runtime.now() >= deadline {
                 return Err(api::Error::TimeoutLeaderTransfer);
             }

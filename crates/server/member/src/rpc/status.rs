@@ -22,30 +22,30 @@ impl State for Member {
     }
 
     fn has_leader(&self) -> bool {
-        self.node().leader() != 0
+        self.log.leader() != 0
     }
 
     fn has_or_expects_leader(&self) -> bool {
-        self.node().has_or_expects_leader()
+        self.log.has_or_expects_leader()
     }
 
     fn reaches_leader(&self) -> bool {
         if self.is_leader() {
             return true;
         }
-        self.log.has_route() && self.network.active_since(self.node().leader()).is_some()
+        self.log.has_route() && self.network.active_since(self.log.leader()).is_some()
     }
 
     fn is_leader(&self) -> bool {
-        self.node().leader() == self.id
+        self.log.leader() == self.id
     }
 
     fn is_stuck(&self) -> bool {
-        self.limits.fast_failover && self.node().is_stuck()
+        self.limits.fast_failover && self.log.is_stuck()
     }
 
     fn is_commit_stalled(&self) -> bool {
-        let committed = self.node().status().committed;
+        let committed = self.log.committed();
         let since = self.leadership.commit_stalled_since(committed);
         since.is_some_and(|since| self.runtime.since(since) >= self.limits.request_timeout)
     }
@@ -95,7 +95,7 @@ impl State for Member {
     }
 
     fn raft_status(&self) -> RaftStatus {
-        let status = self.node().status();
+        let status = self.log.status();
         RaftStatus {
             id: self.id,
             term: status.term,
@@ -111,7 +111,7 @@ impl State for Member {
             return Vec::new();
         }
         // A stopped node has no progress.
-        let progress = self.node().progress().unwrap_or_default();
+        let progress = self.log.progress().unwrap_or_default();
         let members = progress.into_iter().map(|member| MemberProgress {
             id: member.id,
             matched: member.matched,
@@ -128,9 +128,9 @@ impl State for Member {
         let applied = self.applied();
         Gauges {
             leader_changes: self.leadership.changes(),
-            committed: self.node().status().committable,
+            committed: self.log.status().committable,
             applied,
-            proposals_pending: self.log.pending().count_submitted(self.has_leader()) as u64,
+            proposals_pending: self.log.count_pending() as u64,
             quota_bytes: self.space.quota.bytes(),
             db_size: self.backend.size(),
             db_size_in_use: self.backend.size_in_use(),

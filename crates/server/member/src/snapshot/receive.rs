@@ -182,7 +182,7 @@ mod tests {
         .unwrap();
         for main in 2..200 {
             let record = api::RawKv::encode(b"key", 2, main, main - 1, &[b'v'; 100], 0);
-            let position = mvcc::Revision::new(main, 0).key(false);
+            let position = mvcc::Revision::new(main, 0).plain_key();
             writer.put(Bucket::Key, position.as_ref(), record.encoded().clone());
         }
         writer.end_entry(Position { index: 7, term: 1 });

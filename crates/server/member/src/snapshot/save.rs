@@ -181,9 +181,7 @@ async fn save(member: &Member, snapshot: Snapshot) {
     let index = snapshot.metadata.index;
     let signals = &member.signals;
     signals.unsynced_snapshot.store(index, Ordering::SeqCst);
-    if let Ok(ticket) = member.node().save_snapshot(snapshot)
-        && ticket.durable().await.is_ok()
-    {
+    if member.log.save_snapshot(snapshot).await.is_ok() {
         signals.unsynced_snapshot.store(0, Ordering::SeqCst);
         if member.membership().downgrade().is_enabled() {
             // The storage version waits for this snapshot.

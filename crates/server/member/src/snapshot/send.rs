@@ -44,8 +44,7 @@ pub(crate) fn start(member: &Arc<Member>, message: Message) {
             // transfer could finish.
             member.runtime.sleep(member.intervals.recovery).await;
         }
-        // A stopped node sends no snapshots, so it needs no report.
-        let _ = member.node().report_snapshot(to, false);
+        member.log.report_unsent_snapshot(to);
     });
 }
 
@@ -71,7 +70,7 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
     };
     check_data(member, is_last_resort)?;
     let settings = member.membership().settings();
-    let term_at = |index| member.node().term_at(index).ok().flatten();
+    let term_at = |index| member.log.term_at(index);
     message.snapshot = Some(describe(&image.view()?, settings, message.term, term_at)?);
     if !message.context.is_empty() {
         tracing::warn!(

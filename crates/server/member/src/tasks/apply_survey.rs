@@ -17,7 +17,7 @@ use crate::peers::Peer;
 pub(super) async fn run(member: Arc<Member>) {
     loop {
         member.signals.apply_stalled.notified().await;
-        let applied = member.node().status().applied;
+        let applied = member.log.status().applied;
         let peers = member.others();
         let timeout = member.intervals.peer_request;
         let queries = peers
@@ -31,7 +31,7 @@ pub(super) async fn run(member: Arc<Member>) {
             up_to_date: up_to_date.map(|(peer, _)| peer.id).collect(),
             is_defragmenting: *member.space.defrags.lock() > 0,
         };
-        if member.node().apply_surveyed(survey).is_err() {
+        if member.log.report_apply_survey(survey).is_err() {
             return;
         }
     }

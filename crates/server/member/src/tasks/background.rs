@@ -131,20 +131,16 @@ async fn catch_up(member: &Arc<Member>, config: &Config) -> bool {
 
 /// Times out pending proposals and reads.
 async fn expire_requests(member: Arc<Member>) {
-    let limit = member.limits.request_timeout;
     while !member.is_stopping() {
         member.runtime.sleep(TIMEOUT_SWEEP_INTERVAL).await;
         let now = member.runtime.now();
         member
             .log
-            .pending()
-            .expire(now, limit, |started| member.timeout_error(started));
+            .expire_proposals(now, |started| member.timeout_error(started));
         member.count_refused_writes(now);
         member.log.expire_round(now);
         member.log.retest_route();
-        member
-            .leadership
-            .observe_commit(&member.node().status(), now);
+        member.leadership.observe_commit(&member.log.status(), now);
         member.log.expire_stalled_reads(now);
     }
 }

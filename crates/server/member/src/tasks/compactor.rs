@@ -87,9 +87,12 @@ async fn run_periodic(member: &Arc<Member>, period: Duration) {
         let revision = member.store.current_revision();
         let now = member.now();
         window.sample(now, revision);
-        let Some(revision) = window.due_revision(now).filter(|_| member.is_leader()) else {
+        let Some(revision) = window.due_revision(now) else {
             continue;
         };
+        if !member.is_leader() {
+            continue;
+        }
         tracing::info!(
             revision,
             "compact-period" = %GoDuration(period),

@@ -32,7 +32,7 @@ async fn expire(member: Arc<Member>) {
         let mut ids = Vec::new();
         loop {
             let left = lease::MAX_EXPIRED_PER_SCAN - ids.len();
-            let expired = member.lessor().expired(member.now(), left);
+            let expired = member.leases.take_expired(left);
             ids.extend(expired.ids);
             if !expired.more || ids.len() >= lease::MAX_EXPIRED_PER_SCAN {
                 break;
@@ -50,7 +50,7 @@ async fn revoke_all(member: Arc<Member>, ids: Vec<i64>) {
     // after its re-election, although the clients had no chance to renew.
     if !member.confirm_leadership().await {
         tracing::warn!("Ignore the lease revoking request because current member isn't a leader");
-        member.lessor().requeue_expired(&ids, member.now());
+        member.leases.requeue_expired(&ids);
         return;
     }
     stream::iter(ids)
@@ -60,7 +60,7 @@ async fn revoke_all(member: Arc<Member>, ids: Vec<i64>) {
 
 async fn revoke(member: &Member, id: i64) {
     // Since the scan, the term may have ended, or a client may have granted this ID again.
-    let Some(term) = member.lessor().expired_in_term(id) else {
+    let Some(term) = member.leases.expired_in_term(id) else {
         return;
     };
     let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id });
@@ -80,7 +80,7 @@ async fn revoke(member: &Member, id: i64) {
         Err(error) => {
             tracing::warn!("lease-id" = format!("{id:016x}"), %error, "failed to revoke lease");
             if matches!(error, Error::NotLeader | Error::TooManyRequests) {
-                member.lessor().requeue_expired(&[id], member.now());
+                member.leases.requeue_expired(&[id]);
             } else {
                 report(None);
             }
@@ -103,22 +103,20 @@ async fn checkpoint(member: Arc<Member>) {
 
 /// Proposes one entry of checkpoints. Returns whether there may be more.
 async fn propose_due_checkpoints(member: &Member) -> bool {
-    let (term, due) = {
-        let mut lessor = member.lessor();
-        let due = lessor.due_checkpoints(member.now(), lease::MAX_CHECKPOINTS_PER_ENTRY);
-        (lessor.term(), due)
-    };
-    let Some(term) = term.filter(|_| !due.is_empty()) else {
+    let Some(due) = member.leases.begin_checkpoints() else {
         return false;
     };
     // A proposal that has failed may still be applied, but only before a later one.
-    while propose_checkpoints(member, term, &due).await.is_err() {
+    while propose_checkpoints(member, due.term, &due.ttls)
+        .await
+        .is_err()
+    {
         member.runtime.sleep(lease::SCAN_INTERVAL).await;
-        if member.is_stopping() || member.lessor().term() != Some(term) {
+        if member.is_stopping() || member.leases.promoted_term() != Some(due.term) {
             return false;
         }
     }
-    member.lessor().end_checkpoints(&due);
+    member.leases.end_checkpoints(&due);
     true
 }
 

@@ -56,8 +56,8 @@ fn ready_learners(member: &Member) -> Vec<u64> {
 
 /// Returns the members that respond to this leader and have nearly all of its log.
 pub(crate) fn caught_up_members(member: &Member) -> Vec<u64> {
-    let progress = member.node().progress().unwrap_or_default();
-    let last = member.node().status().last_index;
+    let progress = member.log.progress().unwrap_or_default();
+    let last = member.log.status().last_index;
     let caught_up = progress
         .iter()
         .filter(|p| p.active && p.matched + MAX_LAG_ENTRIES >= last);

@@ -33,7 +33,7 @@ async fn monitor_cluster_version(member: Arc<Member>) {
         if member.is_stopping() {
             return;
         }
-        let term = member.node().term();
+        let term = member.log.term();
         if !member.is_leader() {
             continue;
         }
@@ -227,5 +227,8 @@ fn sets_version_above(entry: &Entry, target: Version) -> bool {
     let Ok(Op::ClusterVersionSet(request)) = Request::decode(&entry.data).map(|it| it.op) else {
         return false;
     };
-    (request.ver.parse::<Version>()).is_ok_and(|version| version.cluster() > target)
+    request
+        .ver
+        .parse::<Version>()
+        .is_ok_and(|version| version.cluster() > target)
 }
