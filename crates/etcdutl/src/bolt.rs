@@ -229,11 +229,7 @@ impl Compactor<'_> {
     ) -> Result<(), Error> {
         let tx = match &mut self.tx {
             Some(tx) => tx,
-            none => {
-                let tx = none.insert(self.target.write()?);
-                tx.keep_pairs();
-                tx
-            }
+            none => none.insert(self.target.write()?),
         };
         let (first, rest) = path.split_first().ok_or(bbolt::Error::BucketNameRequired)?;
         with_nested_bucket(&mut tx.create_bucket_if_missing(first)?, rest, action)?;

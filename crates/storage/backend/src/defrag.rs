@@ -268,7 +268,6 @@ impl Copier<'_> {
         mut budget: StepBudget,
     ) -> Result<bool, Error> {
         let mut tx = self.target.write()?;
-        tx.keep_pairs();
         for name in source.buckets() {
             let name = name?;
             if name[..] < self.name[..] {

@@ -66,8 +66,6 @@ pub(crate) struct Changes {
     pub(crate) buckets: Vec<BucketState>,
     /// Pages of the committed state that this transaction has replaced.
     pub(crate) freed: Vec<Span>,
-    /// Whether the commit splits its leaves without regard to the free runs.
-    pub(crate) keeps_pairs: bool,
 }
 
 impl Changes {
@@ -80,7 +78,6 @@ impl Changes {
             nodes: Nodes::default(),
             buckets: Vec::new(),
             freed: Vec::new(),
-            keeps_pairs: false,
         };
         changes.add_bucket(Root::Page(meta.root), meta.sequence);
         changes

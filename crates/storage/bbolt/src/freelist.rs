@@ -61,12 +61,6 @@ impl Freelist {
         self.pending_pages
     }
 
-    /// Returns the most pages that one allocation can get without growing the file.
-    pub(crate) fn longest_run(&self) -> u64 {
-        let listed = self.by_len.last().map_or(0, |(len, _)| *len);
-        listed.max(self.active.map_or(0, |span| span.len))
-    }
-
     /// Returns the free spans by their length, in any order.
     pub(crate) fn runs(&self) -> Vec<FreeRuns> {
         let runs = |(&pages, &count)| FreeRuns { pages, count };

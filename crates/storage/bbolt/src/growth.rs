@@ -132,9 +132,9 @@ impl std::iter::Sum for Additions {
 /// Bounds on the allocations of one commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// The number of allocations, without those that are made only to fill a short free run.
+    /// The number of allocations.
     pub nodes: u64,
-    /// The pages of all allocations.
+    /// Their pages.
     pub pages: u64,
     /// The pages of the longest one.
     pub longest: u64,
@@ -196,15 +196,14 @@ impl Room {
     pub fn demand(&self, additions: Additions) -> Demand {
         let all = additions + self.tail.last_leaf;
         let leaf_pages = all.leaf_pages(self.page_size);
-        let leaves = leaf_pages.min(all.records);
-        // Except for the last one, a leaf has a single record only in a run that is too short for two.
-        let shared_leaves = leaves.min(all.records / 2 + 1);
+        // Every leaf but the last has at least two records.
+        let leaves = leaf_pages.min(all.records / 2 + 1);
         // The last branch of each level is rewritten and may split, and a new root may be added.
         let path = 2 * self.tail.branch_levels + 1;
         let branches = path + (leaves * BRANCH_BYTES_PER_LEAF).div_ceil(self.page_size);
         let single_pages = branches + PAGES_PER_COMMIT + all.scattered * PAGES_PER_SCATTERED_CHANGE;
         Demand {
-            nodes: shared_leaves + single_pages,
+            nodes: leaves + single_pages,
             pages: leaf_pages + single_pages,
             longest: all.longest_leaf(self.page_size),
         }

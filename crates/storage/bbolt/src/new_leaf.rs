@@ -32,9 +32,9 @@ impl Changes {
     pub(crate) fn ends_unpaired(&mut self, id: BucketId, key: &[u8]) -> Result<bool, Error> {
         let leaf = self.leaf_for(id, key)?;
         let fill = self.buckets[id].fill_percent;
-        let mut parts = spill::split(self.nodes.get(leaf), self.space().page_size(), fill);
+        let parts = spill::split(self.nodes.get(leaf), self.space().page_size(), fill);
         let mut last = 0..0;
-        while let Some((end, _)) = parts.next_part(fill, 0) {
+        for (end, _) in parts {
             last = last.end..end;
         }
         Ok(last.len() == 1)

@@ -11,7 +11,7 @@ use crate::format::{
 use crate::freelist::{Freelist, Span};
 use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId};
 use crate::page::{Location, Page};
-use crate::split::{Parts, Splitter};
+use crate::split::{Part, Splitter};
 
 /// The part of a node that becomes one page.
 #[derive(Clone, Copy, Debug)]
@@ -121,8 +121,8 @@ impl Merger<'_> {
         Ok(())
     }
 
-    /// Merges the leaves on both sides of a removed one, if they fit into one page. The removal of a
-    /// leaf with one element shrinks no other leaf, so small ones would otherwise keep a page each.
+    /// Merges the leaves on both sides of a removed one, if they fit into one page. A removal shrinks
+    /// no other leaf, so small values between deleted large ones would otherwise keep a page each.
     /// Returns the entry that is to be appended to `children` in place of `next`.
     fn close_gap(
         &mut self,
@@ -414,8 +414,7 @@ impl Spiller<'_, '_> {
         let whole = self.changes.nodes.get(node);
         let mut parts = Vec::new();
         let mut start = 0;
-        let mut remaining = split(whole, self.page_size, fill);
-        while let Some((end, size)) = remaining.next_part(fill, self.run_to_fill()) {
+        for (end, size) in split(whole, self.page_size, fill) {
             let (location, key_len) = first_key(&whole.entries, start);
             let span = self
                 .allocator
@@ -435,14 +434,6 @@ impl Spiller<'_, '_> {
         }
         Ok(parts)
     }
-
-    /// Returns the pages of the longest free run for which a pair may be divided.
-    fn run_to_fill(&self) -> u64 {
-        if self.changes.keeps_pairs {
-            return 0;
-        }
-        self.allocator.freelist.longest_run()
-    }
 }
 
 /// Returns the key of element `start`, or a placeholder for an empty root, which has no parent to
@@ -461,29 +452,33 @@ fn first_key(entries: &Entries, start: usize) -> (Location, u32) {
     }
 }
 
-pub(crate) fn split(node: &Node, page_size: usize, fill: f64) -> Parts {
+pub(crate) fn split(node: &Node, page_size: usize, fill: f64) -> Vec<Part> {
     match &node.entries {
-        Entries::Leaf(entries) if node.shrunk => split_shrunk_leaf(entries, page_size),
-        Entries::Leaf(entries) => Parts::new(Vec::new(), Some(leaf_splitter(entries, page_size))),
+        Entries::Leaf(entries) if node.shrunk => split_shrunk_leaf(entries, page_size, fill),
+        Entries::Leaf(entries) => leaf_splitter(entries, page_size).grown_leaf(fill),
         Entries::Branch(entries) => {
             let sizes = entries.iter().map(|it| ELEMENT_LEN + it.key_len as usize);
-            Parts::new(Splitter::new(sizes, page_size).branch(fill), None)
+            Splitter::new(sizes, page_size).branch(fill)
         }
     }
 }
 
 /// Splits the elements that the transaction has appended separately, so that the bounds of
 /// [`crate::growth`] hold for them, whatever it has deleted before them.
-fn split_shrunk_leaf(entries: &[LeafEntry], page_size: usize) -> Parts {
+fn split_shrunk_leaf(entries: &[LeafEntry], page_size: usize, fill: f64) -> Vec<Part> {
     let whole = leaf_splitter(entries, page_size);
     let is_new = |entry: &&LeafEntry| entry.location.chunk != 0;
     let kept = entries.len() - entries.iter().rev().take_while(is_new).count();
     if kept == 0 || whole.fits_a_page() {
-        return Parts::new(Vec::new(), Some(whole));
+        return whole.grown_leaf(fill);
     }
     let (old, appended) = entries.split_at(kept);
-    let appended = (!appended.is_empty()).then(|| leaf_splitter(appended, page_size));
-    Parts::new(leaf_splitter(old, page_size).shrunk_leaf(), appended)
+    let mut parts = leaf_splitter(old, page_size).shrunk_leaf();
+    if !appended.is_empty() {
+        let more = leaf_splitter(appended, page_size).grown_leaf(fill);
+        parts.extend(more.into_iter().map(|(end, bytes)| (kept + end, bytes)));
+    }
+    parts
 }
 
 fn leaf_splitter(entries: &[LeafEntry], page_size: usize) -> Splitter {

@@ -3,16 +3,11 @@
 //! The file must not reach a quota sooner than etcd's, so the parts are those of Go's bbolt, or take
 //! fewer pages. Large values share leaves too. With a leaf each, a deletion would rewrite no neighbor,
 //! but those rewrites are what joins short free runs and merges the small leaves between large values.
-//!
-//! A pair is divided only if it would grow the file, although a free run holds either of its elements.
-//! Without that, the holes in a file of release 0.1.1, which are one value long, would stay empty.
 
 use crate::format::{MAX_ELEMENTS, PAGE_HEADER_LEN};
 
 /// Go's bbolt does not split a node of this many elements, however large they are.
 pub(crate) const MAX_UNSPLIT_ELEMENTS: usize = 4;
-/// The unused end of a leaf is negligible below the leaf's size divided by this number.
-const NEGLIGIBLE_WASTE_DIVISOR: usize = 128;
 
 /// The end index of a part, and its size in bytes with the page header.
 pub(crate) type Part = (usize, usize);
@@ -96,26 +91,9 @@ impl Splitter {
         })
     }
 
-    /// Returns the part from `start` of a leaf that has only grown, if the longest free run has `free_pages`.
-    fn grown_part(&self, start: usize, fill: f64, free_pages: u64) -> Part {
-        let mut end = self.filled_end(start, fill);
-        if end == start + 2 && self.fits_only_singly(start, free_pages) {
-            end -= 1;
-        }
-        (end, self.bytes(start, end))
-    }
-
-    /// Returns whether `free_pages` hold either element of the pair at `start` but not both, and the
-    /// larger one fills its pages about as well as a pair of its kind. These are the elements to which
-    /// release 0.1.1 gave a leaf each.
-    fn fits_only_singly(&self, start: usize, free_pages: u64) -> bool {
-        let fits = |bytes: usize| bytes.div_ceil(self.page_size) as u64 <= free_pages;
-        let first = self.bytes(start, start + 1);
-        let larger = first.max(self.bytes(start + 1, start + 2));
-        let waste = larger.next_multiple_of(self.page_size) - larger;
-        let max_waste = (self.page_size / 2).max(larger / NEGLIGIBLE_WASTE_DIVISOR);
-        let fills_its_pages = larger > self.page_size && waste < max_waste;
-        fills_its_pages && fits(larger) && !fits(self.bytes(start, start + 2))
+    /// Splits a leaf that has only grown.
+    pub(crate) fn grown_leaf(&self, fill: f64) -> Vec<Part> {
+        self.parts(|start| self.filled_end(start, fill))
     }
 
     /// Splits a leaf that has lost elements, or was merged from several.
@@ -152,43 +130,6 @@ impl Splitter {
     }
 }
 
-/// The parts of one node, in order. Those of appended elements depend on the free runs, so each is
-/// chosen just before it gets its pages.
-pub(crate) struct Parts {
-    fixed: std::vec::IntoIter<Part>,
-    /// The elements after the fixed parts, until the last of them is in a part.
-    appended: Option<Splitter>,
-    /// The number of elements in the fixed parts.
-    offset: usize,
-    /// The first of the appended elements that is in no part yet.
-    start: usize,
-}
-
-impl Parts {
-    pub(crate) fn new(fixed: Vec<Part>, appended: Option<Splitter>) -> Self {
-        Self {
-            offset: fixed.last().map_or(0, |(end, _)| *end),
-            fixed: fixed.into_iter(),
-            appended,
-            start: 0,
-        }
-    }
-
-    /// Returns the next part, if the longest free run has `free_pages`.
-    pub(crate) fn next_part(&mut self, fill: f64, free_pages: u64) -> Option<Part> {
-        if let Some(part) = self.fixed.next() {
-            return Some(part);
-        }
-        let appended = self.appended.as_ref()?;
-        let (end, bytes) = appended.grown_part(self.start, fill, free_pages);
-        self.start = end;
-        if end == appended.count() {
-            self.appended = None;
-        }
-        Some((self.offset + end, bytes))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -197,10 +138,10 @@ mod tests {
 
     const PAGE: usize = 4096;
 
-    fn lens(sizes: &[usize], split: impl Fn(Splitter) -> Vec<Part>) -> Vec<usize> {
+    fn lens(sizes: &[usize], split: impl Fn(&Splitter) -> Vec<Part>) -> Vec<usize> {
         let mut start = 0;
         let mut lens = Vec::new();
-        for (end, bytes) in split(Splitter::new(sizes.iter().copied(), PAGE)) {
+        for (end, bytes) in split(&Splitter::new(sizes.iter().copied(), PAGE)) {
             let expected = PAGE_HEADER_LEN + sizes[start..end].iter().sum::<usize>();
             assert_eq!(bytes, expected);
             lens.push(end - start);
@@ -211,18 +152,11 @@ mod tests {
     }
 
     fn grown(sizes: &[usize], fill: f64) -> Vec<usize> {
-        grown_into_runs(sizes, fill, 0)
-    }
-
-    fn grown_into_runs(sizes: &[usize], fill: f64, free_pages: u64) -> Vec<usize> {
-        lens(sizes, |splitter| {
-            let mut parts = Parts::new(Vec::new(), Some(splitter));
-            std::iter::from_fn(|| parts.next_part(fill, free_pages)).collect()
-        })
+        lens(sizes, |it| it.grown_leaf(fill))
     }
 
     fn shrunk(sizes: &[usize]) -> Vec<usize> {
-        lens(sizes, |it| it.shrunk_leaf())
+        lens(sizes, Splitter::shrunk_leaf)
     }
 
     fn branch(sizes: &[usize], fill: f64) -> Vec<usize> {
@@ -274,18 +208,6 @@ mod tests {
         }
         assert_eq!(grown(&[5_000; 5], 0.5), [2, 2, 1]);
         assert_eq!(grown(&[15_000, 300, 300, 15_000], 0.5), [2, 2]);
-    }
-
-    #[test]
-    fn pairs_are_divided_only_to_fill_runs_that_are_too_short_for_them() {
-        let lens = |sizes: &[usize], free_pages| grown_into_runs(sizes, 0.9, free_pages);
-        assert_eq!(lens(&[15_000; 4], 3), [2, 2]);
-        assert_eq!(lens(&[15_000; 4], 4), [1, 1, 1, 1]);
-        assert_eq!(lens(&[15_000; 4], 8), [2, 2]);
-        assert_eq!(lens(&[5_000, 15_000], 4), [1, 1]);
-        assert_eq!(lens(&[300, 15_000], 4), [2]);
-        // Singly, these would take a third more pages.
-        assert_eq!(lens(&[5_000; 4], 2), [2, 2]);
     }
 
     #[test]

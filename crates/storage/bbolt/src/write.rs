@@ -47,12 +47,6 @@ impl WriteTx {
         Ok(tx)
     }
 
-    /// Keeps the commit from dividing a pair of values to fill a short free run. A copy has almost no
-    /// such runs, and one divided pair shifts all later ones, which can then need far more pages.
-    pub fn keep_pairs(&mut self) {
-        self.changes.keeps_pairs = true;
-    }
-
     /// Returns a top-level bucket for writing.
     pub fn bucket(&mut self, name: &[u8]) -> Result<Option<BucketMut<'_>>, Error> {
         BucketMut::root(&mut self.changes).into_bucket(name)
@@ -173,7 +167,7 @@ impl<'a> BucketMut<'a> {
     }
 
     /// Returns whether a commit would now leave the last key, which was just put, alone in its leaf.
-    /// The next key would join it there. This assumes [`WriteTx::keep_pairs`].
+    /// The next key would join it there.
     pub fn ends_unpaired(&mut self, last_key: &[u8]) -> Result<bool, Error> {
         self.changes.ends_unpaired(self.id, last_key)
     }

@@ -1,11 +1,10 @@
-//! Free runs that are one value long, as in the files of release 0.1.1.
+//! The space that large values leave unused when they are appended or deleted.
 
 use bbolt::{BucketMut, Db, Options};
 use tempfile::TempDir;
 
 use crate::support::{assert_valid, open};
 
-const HOLES: u32 = 200;
 const LARGE: [u8; 15_000] = [7; 15_000];
 const SMALL: [u8; 200] = [7; 200];
 
@@ -18,9 +17,9 @@ fn commit(db: &Db, change: impl FnOnce(&mut BucketMut<'_>)) {
     assert_valid(&db.read().unwrap());
 }
 
-fn append<'a>(db: &Db, first: u32, values: impl Iterator<Item = &'a [u8]>) {
+fn append<'a>(db: &Db, values: impl Iterator<Item = &'a [u8]>) {
     commit(db, |bucket| {
-        for (number, value) in (first..).zip(values) {
+        for (number, value) in (0_u32..).zip(values) {
             bucket.put(&number.to_be_bytes(), value).unwrap();
         }
     });
@@ -42,14 +41,6 @@ fn empty(dir: &TempDir) -> Db {
         ..Options::default()
     };
     open(&dir.path().join("db"), options)
-}
-
-/// Returns a file in which every second leaf of four pages is deleted. Its keys are below `4 * HOLES`.
-fn with_holes(dir: &TempDir) -> Db {
-    let db = empty(dir);
-    append(&db, 0, (0..4 * HOLES).map(|_| &LARGE[..7_500]));
-    delete(&db, (0..4 * HOLES).filter(|number| number % 4 < 2));
-    db
 }
 
 fn leaf_bytes(db: &Db) -> u64 {
@@ -76,25 +67,13 @@ fn appends_that_begin_a_leaf_free_no_large_one() {
 }
 
 #[test]
-fn large_values_fill_holes_that_are_too_short_for_a_pair() {
-    let dir = tempfile::tempdir().unwrap();
-    let db = with_holes(&dir);
-    let before = db.size();
-    append(&db, 4 * HOLES, (0..HOLES - 10).map(|_| &LARGE[..]));
-    assert!(db.size() <= before + before / 100, "{}", db.size());
-}
-
-#[test]
-fn small_leaves_are_merged_when_the_lone_values_between_them_go() {
+fn small_leaves_are_merged_when_the_large_values_between_them_go() {
     const JOBS: u32 = 60;
     let dir = tempfile::tempdir().unwrap();
-    let db = with_holes(&dir);
-    let before = leaf_bytes(&db);
+    let db = empty(&dir);
     let job: [&[u8]; 4] = [&SMALL, &SMALL, &LARGE, &LARGE];
-    append(&db, 4 * HOLES, (0..JOBS).flat_map(|_| job));
-    for large in [2, 3] {
-        delete(&db, (HOLES..HOLES + JOBS).map(|job| 4 * job + large));
-    }
-    let added = leaf_bytes(&db) - before;
-    assert!(added < u64::from(JOBS) * 1024, "{added} bytes");
+    append(&db, (0..JOBS).flat_map(|_| job));
+    delete(&db, (0..4 * JOBS).filter(|number| number % 4 >= 2));
+    let bytes = leaf_bytes(&db);
+    assert!(bytes < u64::from(JOBS) * 1024, "{bytes} bytes");
 }
