@@ -10,7 +10,7 @@ use testkit::cache;
 const LAYERS: &[&[&str]] = &[
     &["support"],
     &["wire"],
-    &["client", "client-alias"],
+    &["client"],
     &["storage"],
     &["state"],
     &["raft"],

@@ -1,5 +1,5 @@
-//! The API of release 0.1.0, used as an application would. If this file stops compiling, the change
-//! breaks applications: fix the crate, not this file.
+//! The released API, used as an application would. If this file stops compiling, the change breaks
+//! applications, and needs an upgrade step in the changelog.
 
 // Most functions exist only to be type-checked.
 #![allow(dead_code, clippy::pedantic)]
@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use client::api::etcdserverpb::compare::CompareResult;
-use client::api::{RawKv, etcdserverpb as pb, health, v3electionpb as election, v3lockpb as lock};
-use client::*;
 use http::{HeaderMap, HeaderName, HeaderValue};
-// `Endpoint::connect` takes a type from this crate, so applications import it next to `client::*`.
+use stele_client::api::etcdserverpb::compare::CompareResult;
+use stele_client::api::{
+    RawKv, etcdserverpb as pb, health, v3electionpb as election, v3lockpb as lock,
+};
+use stele_client::*;
+// `Endpoint::connect` takes a type from this crate, so applications import it next to `stele_client::*`.
 use tls::{ClientOptions, ClientTls, Protocol, TlsFiles};
 use tokio::io::{AsyncRead, AsyncWrite};
 
