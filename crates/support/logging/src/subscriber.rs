@@ -15,8 +15,11 @@ use crate::{Level, Record, Value, global};
 pub(crate) struct LogSubscriber;
 
 /// Third-party crates whose events are logged only at level `warn` and above.
-const THIRD_PARTY_CRATES: [&str; 9] = [
+const THIRD_PARTY_CRATES: [&str; 12] = [
     "h2",
+    "hickory_net",
+    "hickory_proto",
+    "hickory_resolver",
     "hyper",
     "hyper_util",
     "rustls",

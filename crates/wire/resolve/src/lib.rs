@@ -5,8 +5,8 @@
 #![allow(clippy::disallowed_methods)] // Lookups have a real-time deadline.
 
 mod connect;
-mod dns;
 mod lookup;
+mod records;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use go_compat::Url;
 
 pub use connect::connect;
-pub use dns::{Dns, LookupError, SrvRecord};
 pub use lookup::{addresses, names};
+pub use records::{Dns, LookupError, SrvRecord};
 
 /// Interval between lookups of a name. In dynamic environments, DNS records can appear with a
 /// delay.

@@ -10,15 +10,18 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hickory_resolver::Hosts;
+use hickory_resolver::proto::op::Query;
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use primitives::Mutex;
 use tokio::sync::watch;
 
-use crate::dns::{Dns, HOSTS, hosts_entries, in_hosts_file};
+use crate::records::{Dns, pointer};
 
 /// Maximum number of concurrent lookups of one kind, each of which has a thread. More fail at once.
 const MAX_LOOKUPS: usize = 256;
-/// Maximum wait for a reverse lookup. A second name server is queried after 5 s by default, and a
-/// forward lookup must still fit into the 10 s of a TLS handshake.
+/// Maximum wait for a reverse lookup. A forward lookup must still fit into the 10 s of a TLS
+/// handshake.
 const REVERSE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the addresses of a host name or IP literal, with `port`.
@@ -39,13 +42,28 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 ///
 /// Go finds a name with a final dot in the hosts file, whereas the system resolver does not.
 pub(crate) fn all_addresses(host: &str) -> io::Result<Vec<SocketAddr>> {
-    if let Some(name) = host.strip_suffix('.') {
-        let listed = in_hosts_file(&std::fs::read(HOSTS).unwrap_or_default(), name);
+    if host.ends_with('.')
+        && let Ok(name) = host.parse::<Name>()
+    {
+        let records = in_hosts_file(&name, &[RecordType::A, RecordType::AAAA]);
+        let listed: Vec<IpAddr> = records.iter().filter_map(RData::ip_addr).collect();
         if !listed.is_empty() {
             return Ok(listed.into_iter().map(|ip| (ip, 0).into()).collect());
         }
     }
     (host, 0).to_socket_addrs().map(Vec::from_iter)
+}
+
+/// Returns the records of these kinds that the hosts file has for a name. Blocks.
+fn in_hosts_file(name: &Name, kinds: &[RecordType]) -> Vec<RData> {
+    let file = std::fs::read("/etc/hosts").unwrap_or_default();
+    let mut hosts = Hosts::default();
+    // Only invalid UTF-8 fails, and a comment in another encoding must not hide the entries.
+    let _ = hosts.read_hosts_conf(String::from_utf8_lossy(&file).as_bytes());
+    let look_up = |kind: &RecordType| hosts.lookup_static_host(&Query::query(name.clone(), *kind));
+    let found = kinds.iter().filter_map(look_up);
+    let records = found.flat_map(|lookup| lookup.answers().to_vec());
+    records.map(|record| record.data).collect()
 }
 
 /// Returns all names of an address. As in Go, these are its names in the hosts file, or else its
@@ -56,9 +74,8 @@ pub async fn names(address: IpAddr) -> io::Result<Vec<String>> {
 }
 
 fn all_names(address: IpAddr) -> Vec<String> {
-    let entries = hosts_entries(&std::fs::read(HOSTS).unwrap_or_default()).into_iter();
-    let listed = entries.filter_map(|(known, name)| (known == address).then_some(name));
-    let mut names: Vec<String> = listed.collect();
+    let listed = in_hosts_file(&address.into(), &[RecordType::PTR]);
+    let mut names: Vec<String> = listed.iter().filter_map(pointer).collect();
     if names.is_empty()
         && let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
             .enable_all()
