@@ -2,8 +2,13 @@
 
 use std::io::{self, BufRead, Cursor, Read as _};
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// Lines of standard input. A leading byte order mark is skipped, and UTF-16, which some shells
 /// write, is converted to UTF-8.
+///
+/// Other input is not decoded, because keys and values are bytes, and a decoder would replace those
+/// that are not UTF-8.
 pub struct Lines {
     /// Input that is already in memory; `None` reads standard input, whose buffer all readers share.
     memory: Option<Cursor<Vec<u8>>>,
@@ -53,16 +58,23 @@ impl Lines {
     /// Consumes the byte order mark, if any. Returns `false` if the input is empty.
     fn skip_bom(&mut self) -> io::Result<bool> {
         let mut input = self.input();
-        match input.fill_buf()? {
-            [] => return Ok(false),
-            [0xEF, 0xBB, 0xBF, ..] => input.consume(3),
-            [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => {
+        let start = input.fill_buf()?;
+        if start.is_empty() {
+            return Ok(false);
+        }
+        match Encoding::for_bom(start) {
+            Some((encoding, length)) if encoding == UTF_8 => input.consume(length),
+            Some((encoding, _)) => {
                 let mut all = Vec::new();
                 input.read_to_end(&mut all)?;
                 drop(input);
-                self.memory = Some(Cursor::new(go_compat::decode_bom(&all).into_owned()));
+                let (text, _, is_invalid) = encoding.decode(&all);
+                if is_invalid {
+                    return Err(io::Error::other("the input is not valid UTF-16"));
+                }
+                self.memory = Some(Cursor::new(text.into_owned().into()));
             }
-            _ => {}
+            None => {}
         }
         Ok(true)
     }
@@ -84,7 +96,12 @@ mod tests {
             assert_eq!(lines.next().unwrap(), b"b\n");
             assert_eq!(lines.next().unwrap(), b"");
         }
+    }
+
+    #[test]
+    fn bytes_are_never_replaced() {
         let mut latin = Lines::from_bytes(b"\xe4");
         assert_eq!(latin.next().unwrap(), b"\xe4");
+        assert!(Lines::from_bytes(b"\xff\xfea\0\0\xd8").next().is_err());
     }
 }

@@ -4,6 +4,7 @@
 //! auth requests. The server and `etcdctl` send them; this crate calls no cluster.
 
 mod access;
+mod field;
 mod graph;
 mod order;
 mod parse;

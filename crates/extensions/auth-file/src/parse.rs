@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -11,8 +11,9 @@ use auth::MAX_PASSWORD_BYTES;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde::Deserialize;
-use yaml_file::{Field, Spanned, Text, reject_blanks};
+use serde_saphyr::{Spanned, UserMessageFormatter};
 
+use crate::field::{Field, reject_blanks};
 use crate::{Accounts, Login, ROOT, SEEDING_USER, User, ZERO_KEY};
 
 /// Maximum size of a file that is read.
@@ -113,10 +114,9 @@ impl AuthFile {
     }
 
     fn load(path: &Path, reader: Reader) -> Result<Self, Error> {
-        let in_file = |error: &dyn std::error::Error| Error(format!("{}: {error}", path.display()));
-        let content = read(path, reader).map_err(|error| in_file(&error))?;
-        let text = Text::decode(&content).map_err(|error| in_file(&error))?;
-        let Document { users, roles } = text.parse().map_err(|error| in_file(&error))?;
+        let in_file = |problem: String| Error(format!("{}: {problem}", path.display()));
+        let text = read(path, reader).map_err(|error| in_file(error.to_string()))?;
+        let Document { users, roles } = parse(&text).map_err(in_file)?;
         let mut file = Self {
             accounts: Accounts::default(),
             warnings: Vec::new(),
@@ -178,7 +178,7 @@ impl AuthFile {
         Err(self.error_at(name, &problem))
     }
 
-    fn add_role(&mut self, role: &RoleEntry, text: &Text) -> Result<(), Error> {
+    fn add_role(&mut self, role: &RoleEntry, text: &str) -> Result<(), Error> {
         self.check_name(&role.name, &self.accounts.roles)?;
         reject_blanks(&[("permissions", role.permissions.is_blank())])
             .map_err(|problem| self.error_at(&role.name, &problem))?;
@@ -260,21 +260,16 @@ impl AuthFile {
         self.is_rereadable &= path.is_file();
         let in_file = |problem: &str| format!("{}: {problem}", path.display());
         let error = |problem: &str| self.error_at(name, &in_file(problem));
-        let content = read(path, self.reader).map_err(|cause| error(&cause.to_string()))?;
-        let text = Text::decode(&content).map_err(|cause| error(&cause.problem))?;
+        let text = read(path, self.reader).map_err(|cause| error(&cause.to_string()))?;
         // A power loss can leave zero bytes in place of data. bcrypt equates them with the empty
         // password, and what remains beside them may be short enough to guess.
-        if text.as_str().contains('\0') {
+        if text.contains('\0') {
             return Err(error("the file is damaged: it contains zero bytes"));
         }
-        if text
-            .as_str()
-            .chars()
-            .all(|c| c.is_whitespace() || is_invisible(c))
-        {
+        if text.chars().all(|c| c.is_whitespace() || is_invisible(c)) {
             return Err(error("the password is empty"));
         }
-        let mut lines = text.as_str().lines();
+        let mut lines = text.lines();
         let (Some(password), None) = (lines.next(), lines.next()) else {
             return Err(error("the password has more than one line"));
         };
@@ -321,7 +316,7 @@ impl PermissionEntry {
     }
 
     /// Returns the key and range end that `etcdctl role grant-permission` would send.
-    fn range(&self, text: &Text) -> Result<(Bytes, Bytes), &'static str> {
+    fn range(&self, text: &str) -> Result<(Bytes, Bytes), &'static str> {
         match (
             self.key.value(),
             self.range_end.value(),
@@ -331,7 +326,10 @@ impl PermissionEntry {
             (None, None, Some(all), None) | (None, None, None, Some(all))
                 if all.value.is_empty() =>
             {
-                if !text.is_empty_quotes(all) {
+                // A bare `!`, `|` or `>` is an empty string too, but is not meant to grant all keys.
+                let offset = all.defined.span().byte_offset();
+                let written = offset.and_then(|at| text.get(at as usize..at as usize + 2));
+                if !matches!(written, Some("\"\"" | "''")) {
                     return Err(
                         "YAML reads this key as empty; quote it, or write \"\" for all keys",
                     );
@@ -368,12 +366,51 @@ impl PermissionEntry {
     }
 }
 
-fn read(path: &Path, reader: Reader) -> io::Result<Vec<u8>> {
+/// Parses the YAML. An error quotes no more of it than a name, because a password may have been
+/// written there by mistake.
+fn parse(text: &str) -> Result<Document, String> {
+    let options = serde_saphyr::options! {
+        with_snippet: false,
+        reject_unsupported_tags: true,
+        // Many roles may share one anchor. The absolute limits on aliases still apply.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+        let line = error.location().map_or(1, |at| at.line());
+        let message = error.render_with_formatter(&UserMessageFormatter);
+        let problem = message
+            .rsplit_once(" at line ")
+            .map_or(&*message, |it| it.0);
+        // Without a space after its colon, a value is part of the field's name.
+        match problem.split_once(':') {
+            Some((start, _)) if start.starts_with("unknown field") => {
+                format!("line {line}: {start}:...`; a colon needs a space after it")
+            }
+            _ => format!("line {line}: {problem}"),
+        }
+    })
+}
+
+/// Reads a file in UTF-8, or in UTF-16 with a byte order mark.
+fn read(path: &Path, reader: Reader) -> io::Result<String> {
     let file = match reader {
         Reader::Any => File::open(path)?,
         Reader::OnlyRegular => open_regular(path)?,
     };
-    yaml_file::read(file, MAX_FILE_BYTES)
+    let mut content = Vec::new();
+    if file.take(MAX_FILE_BYTES + 1).read_to_end(&mut content)? as u64 > MAX_FILE_BYTES {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    let (text, encoding, is_invalid) = encoding_rs::UTF_8.decode(&content);
+    if is_invalid {
+        let valid = text
+            .chars()
+            .take_while(|c| *c != char::REPLACEMENT_CHARACTER);
+        let line = 1 + valid.filter(|c| *c == '\n').count();
+        let problem = format!("line {line}: invalid {}", encoding.name());
+        return Err(io::Error::other(problem));
+    }
+    Ok(text.into_owned())
 }
 
 fn open_regular(path: &Path) -> io::Result<File> {

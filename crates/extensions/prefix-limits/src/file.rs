@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use primitives::Mutex;
-use serde::Deserialize;
-use yaml_file::{Field, Spanned, Text, reject_blanks};
+use serde::{Deserialize, Deserializer};
+use serde_saphyr::{Spanned, UserMessageFormatter};
 
 use crate::PrefixLimits;
 use crate::rules::{Mode, Rule, Rules};
@@ -22,7 +22,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     mode: Field<Mode>,
     limits: Option<Vec<Entry>>,
 }
@@ -31,14 +31,29 @@ struct Document {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Entry {
     prefix: Spanned<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     depth: Field<u8>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     max_keys: Field<u64>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     max_bytes: Field<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     mode: Field<Mode>,
+}
+
+/// An optional field, which is `Some(None)` if it has no value. A plain `Option` would let a
+/// template's unset variable lift a limit.
+#[allow(clippy::option_option)]
+type Field<T> = Option<Option<T>>;
+
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Field<T>, D::Error> {
+    Option::deserialize(input).map(Some)
+}
+
+/// Returns the value of a field, or `None` if it is left out. Fails if it has no value.
+fn value<T>(name: &str, field: Field<T>) -> Result<Option<T>, String> {
+    let blank = || format!("{name} has no value; set one, or leave the field out");
+    field.map(|value| value.ok_or_else(blank)).transpose()
 }
 
 /// A valid `--prefix-limits-file`.
@@ -58,23 +73,34 @@ impl LimitsFile {
     }
 }
 
-fn read_text(path: &str) -> Result<Text, String> {
-    let read = || {
+fn read_text(path: &str) -> Result<String, String> {
+    let mut content = Vec::new();
+    let mut read = || {
         // A pipe could block forever, and cannot be read twice.
         if !fs::metadata(path)?.is_file() {
             return Err(io::Error::other("not a regular file"));
         }
-        yaml_file::read(File::open(path)?, MAX_FILE_BYTES)
+        let mut file = File::open(path)?.take(MAX_FILE_BYTES + 1);
+        file.read_to_end(&mut content)
     };
-    let content = read().map_err(|error| match error.kind() {
-        io::ErrorKind::FileTooLarge => "the file is larger than 1 MiB".to_owned(),
-        _ => error.to_string(),
-    })?;
-    Text::decode(&content).map_err(|error| error.to_string())
+    if read().map_err(|error| error.to_string())? as u64 > MAX_FILE_BYTES {
+        return Err("the file is larger than 1 MiB".to_owned());
+    }
+    match encoding_rs::UTF_8.decode(&content) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, encoding, true) => Err(format!("invalid {}", encoding.name())),
+    }
 }
 
-fn parse(source: Text) -> Result<Rules, String> {
-    let document: Option<Document> = source.parse().map_err(|error| error.to_string())?;
+fn parse(source: String) -> Result<Rules, String> {
+    let options = serde_saphyr::options! {
+        // Many rules may share one anchor. The absolute limits on aliases still apply.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+        reject_unsupported_tags: true,
+        with_snippet: false,
+    };
+    let document: Option<Document> = serde_saphyr::from_str_with_options(&source, options)
+        .map_err(|error| error.render_with_formatter(&UserMessageFormatter))?;
     // A file that was truncated by accident must not lift all limits.
     let Some(Document {
         mode,
@@ -83,8 +109,7 @@ fn parse(source: Text) -> Result<Rules, String> {
     else {
         return Err("the list of limits is missing; write 'limits: []' for none".to_owned());
     };
-    reject_blanks(&[("mode", mode.is_blank())])?;
-    let mode = mode.value().copied().unwrap_or_default();
+    let mode = value("mode", mode)?.unwrap_or_default();
     if entries.len() > MAX_RULES {
         return Err(format!("there are more than {MAX_RULES} rules"));
     }
@@ -92,7 +117,10 @@ fn parse(source: Text) -> Result<Rules, String> {
     let mut seen = BTreeSet::new();
     for (number, entry) in (1..).zip(entries) {
         let name = format!("rule {number} ({:?})", entry.prefix.value);
-        if entry.prefix.value.is_empty() && !source.is_empty_quotes(&entry.prefix) {
+        // A bare `!`, `|` or `>` is an empty string too, but is not meant to limit all keys.
+        let offset = entry.prefix.defined.span().byte_offset();
+        let written = offset.and_then(|at| source.get(at as usize..at as usize + 2));
+        if entry.prefix.value.is_empty() && !matches!(written, Some("\"\"" | "''")) {
             return Err(format!(
                 "{name}: YAML reads this prefix as empty; quote it, or write \"\" for all keys"
             ));
@@ -109,18 +137,17 @@ fn parse(source: Text) -> Result<Rules, String> {
 }
 
 fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
-    let mode = entry.mode.value().copied().unwrap_or(default_mode);
-    // An exempt rule may clear the limits that it has merged from an anchor.
+    let mode = value("mode", entry.mode)?.unwrap_or(default_mode);
+    let depth = value("depth", entry.depth)?.unwrap_or_default();
     let needs_limit = mode != Mode::Exempt;
-    reject_blanks(&[
-        ("depth", entry.depth.is_blank()),
-        ("mode", entry.mode.is_blank()),
-        ("max-keys", entry.max_keys.is_blank() && needs_limit),
-        ("max-bytes", entry.max_bytes.is_blank() && needs_limit),
-    ])?;
-    let depth = entry.depth.value().copied().unwrap_or_default();
-    let max_keys = entry.max_keys.value().copied();
-    let has_limit = max_keys.is_some() || entry.max_bytes.value().is_some();
+    let (max_keys, max_bytes) = if needs_limit {
+        let max_keys = value("max-keys", entry.max_keys)?;
+        (max_keys, value("max-bytes", entry.max_bytes)?)
+    } else {
+        // An exempt rule may clear the limits that it has merged from an anchor.
+        (entry.max_keys.flatten(), entry.max_bytes.flatten())
+    };
+    let has_limit = max_keys.is_some() || max_bytes.is_some();
     if has_limit != needs_limit {
         return Err("set max-keys or max-bytes, or else 'mode: exempt'".to_owned());
     }
@@ -132,7 +159,7 @@ fn rule(entry: Entry, default_mode: Mode) -> Result<Rule, String> {
             format!("max-bytes must be a whole number such as 4096, 500MB or 2GiB, not {text:?}")
         })
     };
-    let max_bytes = entry.max_bytes.value().map(size).transpose()?;
+    let max_bytes = max_bytes.as_ref().map(size).transpose()?;
     // In etcd's flags, 0 often means unlimited. Here it would refuse every key.
     if max_keys == Some(0) || max_bytes == Some(0) {
         return Err("a limit must be at least 1; leave it out for none".to_owned());
@@ -225,16 +252,16 @@ impl PrefixLimits {
 mod tests {
     use std::fmt::Write as _;
 
-    use super::{Rules, Text};
+    use super::Rules;
 
     fn parse(source: &str) -> Result<Rules, String> {
-        super::parse(Text::decode(source.as_bytes()).unwrap())
+        super::parse(source.to_owned())
     }
 
     #[test]
     fn only_empty_quotes_limit_all_keys() {
         for (prefix, is_valid) in [("''", true), ("\"\"", true), ("!", false), ("|", false)] {
-            let source = format!("\u{feff}limits:\n- prefix: {prefix}\n  max-keys: 1\n");
+            let source = format!("limits:\n- prefix: {prefix}\n  max-keys: 1\n");
             assert_eq!(parse(&source).is_ok(), is_valid, "{prefix}");
         }
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use primitives::Mutex;
 use serde::Deserialize;
-use yaml_file::Text;
 
 /// What happens to a write that exceeds a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -69,7 +68,7 @@ impl Rule {
 pub(crate) struct Rules {
     pub list: Vec<Rule>,
     /// The text that the rules were parsed from.
-    pub source: Text,
+    pub source: String,
 }
 
 impl Rules {

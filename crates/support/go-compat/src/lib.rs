@@ -5,7 +5,6 @@
 //!
 //! Architecture invariant: this crate is independent of etcd, does no I/O and has no state.
 
-mod bom;
 mod duration;
 mod hex;
 mod json;
@@ -20,7 +19,6 @@ mod units;
 mod unquote;
 mod url;
 
-pub use bom::decode_bom;
 pub use duration::{DurationError, GoDuration, MAX_DURATION, format_nanos, parse_duration};
 pub use hex::{Hex, hex_bytes};
 pub use json::{Escape, json_string_end, push_json_string};

@@ -1,4 +1,4 @@
-//! PEM decoder that follows Go's `encoding/pem`, and also accepts byte order marks and UTF-16.
+//! PEM decoder that follows Go's `encoding/pem`.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -12,14 +12,6 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// Also accepts missing padding.
-const LENIENT_BASE64: GeneralPurpose = GeneralPurpose::new(
-    &STANDARD,
-    GeneralPurposeConfig::new()
-        .with_decode_allow_trailing_bits(true)
-        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
-
 /// One block of a PEM file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Block {
@@ -29,58 +21,38 @@ pub struct Block {
     pub der: Vec<u8>,
 }
 
-/// Converts a PEM file to ASCII and replaces each byte order mark with a line break. A bundle that
-/// was concatenated from several files has a mark at the start of each part, and the parts may
-/// differ in their encoding.
-pub fn to_ascii(file: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(file.len());
-    let mut has_utf16 = false;
-    let mut rest = file;
-    loop {
-        let (byte, after) = match rest {
-            [] => return text,
-            [0xEF, 0xBB, 0xBF, after @ ..] => (b'\n', after),
-            [0xFF, 0xFE, after @ ..] | [0xFE, 0xFF, after @ ..] => {
-                has_utf16 = true;
-                (b'\n', after)
-            }
-            [byte, after @ ..] => (*byte, after),
-        };
-        // PEM is ASCII, so dropping the zero bytes decodes UTF-16 of either byte order.
-        if byte != 0 || !has_utf16 {
-            text.push(byte);
-        }
-        rest = after;
+/// A part of a PEM file is not in the encoding of the file's start, and would be skipped.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the file mixes text encodings, or has an unsupported one; save each part as UTF-8")]
+pub struct MixedEncodings;
+
+/// Returns the text of a PEM file in UTF-8, or in UTF-16 with a byte order mark.
+pub fn text(file: &[u8]) -> Result<String, MixedEncodings> {
+    let (text, _, _) = encoding_rs::UTF_8.decode(file);
+    // In every Unicode encoding, the dashes of a block are ASCII bytes with only zeros between them.
+    let visible: Vec<u8> = file.iter().copied().filter(|byte| *byte != 0).collect();
+    let markers = |bytes: &[u8]| bytes.windows(5).filter(|it| it == b"-----").count();
+    if markers(&visible) > markers(text.as_bytes()) {
+        return Err(MixedEncodings);
     }
+    // A bundle that was joined from several files has a mark at the start of each.
+    Ok(text.replace('\u{feff}', "\n"))
 }
 
-/// Returns the blocks of a file in order. Malformed blocks and text between blocks are skipped.
-pub fn blocks(file: &[u8]) -> Vec<Block> {
-    decode(file, false)
-}
-
-/// Like [`blocks`], but tolerates missing base64 padding and text after an `END` marker. Go rejects
-/// both; Stele's released servers start with such certificates, so they must keep working.
-pub fn lenient_blocks(file: &[u8]) -> Vec<Block> {
-    decode(file, true)
-}
-
-fn decode(file: &[u8], is_lenient: bool) -> Vec<Block> {
-    let text = to_ascii(file);
-    let mut lines = text
-        .split(|byte| matches!(byte, b'\r' | b'\n'))
-        .map(<[u8]>::trim_ascii_end);
+/// Returns the blocks of a text in order. Malformed blocks and text between blocks are skipped.
+pub fn blocks(text: &str) -> Vec<Block> {
+    let mut lines = text.split(['\r', '\n']).map(str::trim_ascii_end);
     let mut blocks = Vec::new();
     while let Some(line) = lines.next() {
-        let name = line.strip_prefix(b"-----BEGIN ");
-        let Some(name) = name.and_then(|name| name.strip_suffix(b"-----")) else {
+        let name = line.strip_prefix("-----BEGIN ");
+        let Some(name) = name.and_then(|name| name.strip_suffix("-----")) else {
             continue;
         };
         // After a malformed block, the search resumes below its `BEGIN` line.
         let mut rest = lines.clone();
-        if let Some(der) = content(&mut rest, name, is_lenient) {
+        if let Some(der) = content(&mut rest, name) {
             lines = rest;
-            let name = String::from_utf8_lossy(name).into_owned();
+            let name = name.to_owned();
             blocks.push(Block { name, der });
         }
     }
@@ -88,24 +60,18 @@ fn decode(file: &[u8], is_lenient: bool) -> Vec<Block> {
 }
 
 /// Decodes the lines up to the `END` line of the block labelled `name`.
-fn content<'a>(
-    lines: &mut impl Iterator<Item = &'a [u8]>,
-    name: &[u8],
-    is_lenient: bool,
-) -> Option<Vec<u8>> {
+fn content<'a>(lines: &mut impl Iterator<Item = &'a str>, name: &str) -> Option<Vec<u8>> {
     let mut encoded = Vec::new();
     for line in lines {
-        if let Some(end) = line.strip_prefix(b"-----") {
-            let end = end.strip_prefix(b"END ")?.strip_prefix(name)?;
-            return match (end.strip_prefix(b"-----")?, is_lenient) {
-                (_, true) => LENIENT_BASE64.decode(&encoded).ok(),
-                ([], false) => BASE64.decode(&encoded).ok(),
-                (_, false) => None,
-            };
+        if line.starts_with("-----") {
+            if line != format!("-----END {name}-----") {
+                return None;
+            }
+            return BASE64.decode(&encoded).ok();
         }
         // Headers may precede the content, for example the cipher of an encrypted key.
-        if !(encoded.is_empty() && line.contains(&b':')) {
-            encoded.extend(line.iter().filter(|byte| !byte.is_ascii_whitespace()));
+        if !(encoded.is_empty() && line.contains(':')) {
+            encoded.extend(line.bytes().filter(|byte| !byte.is_ascii_whitespace()));
         }
     }
     None
@@ -116,13 +82,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_lenient_reader_accepts_missing_padding_and_trailing_text() {
+    fn missing_padding_and_trailing_text_are_malformed_as_in_go() {
         for file in [
             "-----BEGIN A-----\nAQ\n-----END A-----\n",
             "-----BEGIN A-----\nAQ==\n-----END A----------BEGIN B-----\n",
         ] {
-            assert_eq!(blocks(file.as_bytes()), []);
-            assert_eq!(lenient_blocks(file.as_bytes())[0].der, [1]);
+            assert_eq!(blocks(file), []);
+        }
+    }
+
+    #[test]
+    fn joined_files_have_every_block_or_are_an_error() {
+        let plain = "-----BEGIN A-----\r\nAQ==\r\n-----END A-----\r\n";
+        let marked = format!("\u{feff}{plain}");
+        let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
+        let parts: [(&str, Vec<u8>); 4] = [
+            ("UTF-8", plain.into()),
+            ("UTF-8", marked.clone().into()),
+            ("UTF-16LE", utf16(u16::to_le_bytes)),
+            ("UTF-16BE", utf16(u16::to_be_bytes)),
+        ];
+        for (one, first) in &parts {
+            for (other, second) in &parts {
+                let found = text(&[&first[..], second].concat()).map(|text| blocks(&text).len());
+                let expected = (one == other).then_some(2).ok_or(MixedEncodings);
+                assert_eq!(found, expected, "{one} and {other}");
+            }
         }
     }
 
@@ -141,7 +126,6 @@ mod tests {
             block("LOCKED", &[1]),
             block("EMPTY", &[]),
         ];
-        assert_eq!(blocks(file.as_bytes()), expected);
-        assert_eq!(blocks(b"\xFF\x30\x82"), []);
+        assert_eq!(blocks(file), expected);
     }
 }

@@ -89,13 +89,10 @@ fn trust(files: &TlsFiles, options: &ClientOptions) -> Result<TrustSource, Error
     let file = if files.trusted_ca.is_empty() || (skip_verify && !options.strict) {
         None
     } else {
-        let is_strict = options.strict;
-        let read = move |text: &[u8]| {
-            if is_strict {
-                pem::strict_ca_bundle(text)
-            } else {
-                Ok(pem::certificates(text))
-            }
+        let read = if options.strict {
+            pem::strict_ca_bundle
+        } else {
+            pem::certificates
         };
         Some(watch_trust(&files.trusted_ca, read, &options.observer)?)
     };

@@ -13,10 +13,9 @@ use tokio_rustls::TlsConnector;
 
 use crate::client::to_handshake_error;
 use crate::files::read;
-use crate::formats::certificate::{Certificate, Usage};
-use crate::formats::loadable::Loadable;
+use crate::formats::certificate::{Certificate, Usage, earliest_expiry};
 use crate::formats::pem;
-use crate::formats::public_key::{KeyKind, MAX_RSA_BITS, PublicKey};
+use crate::formats::public_key::{KeyKind, MAX_RSA_BITS};
 use crate::trust_file::now;
 use crate::verify::allowlist::Allowlist;
 use crate::verify::dialed_host::DialedHost;
@@ -60,7 +59,7 @@ pub enum Unverified {
 impl Authorities {
     /// Loads a PEM bundle.
     pub fn from_file(path: &str) -> Result<Self, Error> {
-        TrustStore::new(pem::certificates(&read(path)?), now()).map(Self)
+        TrustStore::new(pem::certificates(path, &read(path)?)?, now()).map(Self)
     }
 
     /// Returns why etcd 3.7 rejects one of the CAs, if it is of a kind that only Stele accepts.
@@ -72,7 +71,7 @@ impl Authorities {
 impl Chain {
     /// Loads a PEM certificate file.
     pub fn from_file(path: &str) -> Result<Self, Error> {
-        pem::chain(&read(path)?).map(Self)
+        pem::chain(path, &read(path)?).map(Self)
     }
 
     /// Returns the chain that a listener presents to a client that dials `host`. The handshake is
@@ -112,10 +111,14 @@ impl Chain {
         portability::rejected_by_etcd(&self.0)
     }
 
+    /// Returns the Unix time at which the first of its certificates expires.
+    pub fn expires_at(&self) -> Option<i64> {
+        earliest_expiry(&self.0)
+    }
+
     /// Checks that a member can load the certificate's private key.
     pub fn check_key(&self) -> Result<(), String> {
-        let leaf = Loadable::parse(self.leaf_der()).map_err(|error| error.to_string())?;
-        match PublicKey::parse(leaf.key_info)?.kind {
+        match self.leaf()?.key.kind {
             KeyKind::Rsa { bits } => check_rsa_bits("it", bits),
             KeyKind::P224 => Err("it has a P-224 key, which is not supported".to_owned()),
             _ => Ok(()),
@@ -165,11 +168,7 @@ impl Chain {
     }
 
     fn leaf(&self) -> Result<Certificate<'_>, String> {
-        Certificate::parse(self.leaf_der())
-    }
-
-    fn leaf_der(&self) -> &[u8] {
-        self.0.first().map_or(&[][..], AsRef::as_ref)
+        Certificate::parse(self.0.first().map_or(&[][..], AsRef::as_ref))
     }
 }
 

@@ -22,6 +22,7 @@ mod error;
 mod files;
 mod formats;
 mod go;
+mod https;
 pub mod inspect;
 mod observer;
 mod pair;
@@ -37,8 +38,9 @@ mod watched;
 pub use client::{ClientOptions, ClientTls, HandshakeError};
 pub use error::Error;
 pub use files::TlsFiles;
-pub use formats::loadable::common_name;
+pub use https::https_config;
 pub use observer::{Material, NoObserver, Observer};
+pub use pair::common_name;
 pub use protocol::Protocol;
 #[cfg(feature = "server")]
 pub use server::{

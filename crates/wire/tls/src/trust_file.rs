@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use rustls::pki_types::CertificateDer;
-
-use crate::formats::loadable::earliest_expiry;
+use crate::formats::certificate::earliest_expiry;
+use crate::formats::pem::{self, Certificates};
 use crate::observer::{Material, Observer};
 use crate::verify::trust::TrustStore;
 use crate::watched::Watched;
@@ -19,23 +18,16 @@ use crate::{Error, portability};
 /// because it would lock out every client.
 pub(crate) fn watch_trust(
     path: &str,
-    read: impl Fn(&[u8]) -> Result<Vec<CertificateDer<'static>>, Error> + Send + Sync + 'static,
+    read: fn(&str, &[u8]) -> Result<Certificates, Error>,
     observer: &Arc<dyn Observer>,
 ) -> Result<Watched<TrustStore>, Error> {
     let first = AtomicBool::new(true);
     let file = path.to_owned();
     let watched = Watched::new(Material::TrustedCa, &[path], observer, move |bytes| {
-        if !first.load(Ordering::Relaxed) && ends_inside_a_block(&bytes[0]) {
+        if !first.load(Ordering::Relaxed) && ends_inside_a_block(&pem::text(&file, &bytes[0])?) {
             return Err(Error::Malformed("it ends inside a PEM block".to_owned()));
         }
-        let trust = TrustStore::new(read(&bytes[0])?, now())?;
-        for fault in trust.faults() {
-            tracing::warn!(
-                path = %file,
-                error = %fault,
-                "the trusted CA file has an invalid certificate, which is not trusted"
-            );
-        }
+        let trust = TrustStore::new(read(&file, &bytes[0])?, now())?;
         portability::warn_about_file(&file, trust.certificates());
         if trust.has_no_anchors() {
             let text = "no authority in it can sign certificates, or all have expired";
@@ -53,8 +45,7 @@ pub(crate) fn watch_trust(
 }
 
 /// Returns whether a bundle was cut short. The parser would skip the partial certificate.
-fn ends_inside_a_block(bundle: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(bundle);
+fn ends_inside_a_block(text: &str) -> bool {
     text.rfind("-----BEGIN") > text.rfind("-----END")
 }
 
@@ -71,7 +62,7 @@ mod tests {
 
     #[test]
     fn bundle_that_is_cut_inside_its_last_certificate_is_incomplete() {
-        let bundle = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".repeat(2);
+        let bundle = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".repeat(2);
         assert!(!ends_inside_a_block(&bundle));
         assert!(ends_inside_a_block(&bundle[..bundle.len() - 28]));
     }

@@ -97,6 +97,24 @@ async fn rejections_are_logged_with_etcd_fields() {
     let text = std::fs::read_to_string(&log).unwrap();
     assert_eq!(text.matches(end).count(), 1);
 
+    // Like etcd, a listener starts with a damaged certificate in its bundle, but it names the file.
+    let pem = ca.pem();
+    for damaged in [
+        pem.trim_end().repeat(2) + "\n",
+        pem.replace("BEGIN", "BEGN"),
+        pem.replace("CERTIFICATE", "TRUSTED CERTIFICATE"),
+        pem[..100].to_owned(),
+    ] {
+        let mut files = files.clone();
+        files.trusted_ca = dir.put(&format!("bundle-{}", damaged.len()), pem.clone() + &damaged);
+        server(&files);
+        let line = last_log_line(&log);
+        assert!(
+            line.contains("skipped a certificate") && line.contains(&files.trusted_ca),
+            "{line}"
+        );
+    }
+
     // Invalid files are reported once.
     dir.put("server.key", "junk");
     port.refresh();

@@ -5,12 +5,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 /// Returns the content of every well-formed block. Lines may be indented, as they often are in a
 /// key that was pasted from a YAML file.
 pub(crate) fn blocks(file: &[u8]) -> Vec<Vec<u8>> {
-    let text = go_compat::pem::to_ascii(file);
-    let lines: Vec<&[u8]> = text
-        .split(|byte| *byte == b'\n')
-        .map(<[u8]>::trim_ascii_start)
-        .collect();
-    go_compat::pem::blocks(&lines.join(&b'\n'))
+    let text = go_compat::pem::text(file).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().map(str::trim_ascii_start).collect();
+    go_compat::pem::blocks(&lines.join("\n"))
         .into_iter()
         .map(|block| block.der)
         .collect()

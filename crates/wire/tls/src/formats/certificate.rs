@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use rustls::pki_types::CertificateDer;
+
 use crate::formats::algorithm::Algorithm;
 use crate::formats::alt_names::AltName;
 use crate::formats::der::{INTEGER, Integer, Reader, SEQUENCE, constructed, primitive};
@@ -83,8 +85,6 @@ impl<'a> Certificate<'a> {
     pub(crate) fn rejected_by_etcd(&self) -> Option<&'static str> {
         if self.serial.is_negative() {
             Some("it has a negative serial number")
-        } else if self.subject.has_printable_underscore || self.issuer.has_printable_underscore {
-            Some("it has an underscore in a PrintableString")
         } else if matches!(self.key.kind, KeyKind::MlDsa(_)) {
             Some("it has an ML-DSA key")
         } else {
@@ -160,6 +160,12 @@ impl<'a> Certificate<'a> {
         }
         names
     }
+}
+
+/// Returns the earliest expiry time of these certificates.
+pub(crate) fn earliest_expiry(certificates: &[CertificateDer<'_>]) -> Option<i64> {
+    let expiry = |der: &CertificateDer<'_>| Some(Certificate::parse(der).ok()?.not_after);
+    certificates.iter().filter_map(expiry).min()
 }
 
 /// Returns the version, from 1 to 3. The field counts from zero, and is optional for version 1.

@@ -11,7 +11,6 @@ pub(crate) mod certificate;
 pub(crate) mod constraints;
 pub(crate) mod der;
 pub(crate) mod extensions;
-pub(crate) mod loadable;
 pub(crate) mod name;
 pub(crate) mod pem;
 pub(crate) mod public_key;

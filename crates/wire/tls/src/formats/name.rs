@@ -29,28 +29,22 @@ pub(crate) struct Name<'a> {
     pub(crate) raw: &'a [u8],
     /// The type and the value of each attribute, in the order of the encoding.
     attributes: Vec<(&'a [u8], String)>,
-    /// Whether a `PrintableString` has an underscore, which Go rejects.
-    pub(crate) has_printable_underscore: bool,
 }
 
 impl<'a> Name<'a> {
     pub(crate) fn parse(name: Element<'a>) -> Result<Self, String> {
         let mut attributes = Vec::new();
-        let mut has_printable_underscore = false;
         let mut sets = Reader(name.content);
         while !sets.is_empty() {
             let mut set = sets.nested(SET).ok_or("x509: invalid RDNSequence")?;
             while !set.is_empty() {
                 let invalid = |part| format!("x509: invalid RDNSequence: invalid {part}");
-                let (id, tag, value) = attribute(&mut set).map_err(invalid)?;
-                has_printable_underscore |= tag == PRINTABLE && value.contains('_');
-                attributes.push((id, value));
+                attributes.push(attribute(&mut set).map_err(invalid)?);
             }
         }
         Ok(Self {
             raw: name.raw,
             attributes,
-            has_printable_underscore,
         })
     }
 
@@ -85,12 +79,12 @@ impl fmt::Display for Name<'_> {
     }
 }
 
-/// Reads an attribute's type, string tag and value. The error names the part that is invalid.
-fn attribute<'a>(set: &mut Reader<'a>) -> Result<(&'a [u8], u8, String), &'static str> {
+/// Reads an attribute's type and value. The error names the part that is invalid.
+fn attribute<'a>(set: &mut Reader<'a>) -> Result<(&'a [u8], String), &'static str> {
     let mut fields = set.sequence().ok_or("attribute")?;
     let id = fields.oid().ok_or("attribute type")?;
     let value = fields.any().ok_or("attribute value")?;
-    Ok((id, value.tag, text(value).ok_or("attribute value")?))
+    Ok((id, text(value).ok_or("attribute value")?))
 }
 
 /// Decodes a string, unless it has an unknown type or a character that its type does not allow.
@@ -102,8 +96,8 @@ fn text(value: Element<'_>) -> Option<String> {
         TELETEX => |_| true,
         IA5 => u8::is_ascii,
         NUMERIC => |byte| byte.is_ascii_digit() || *byte == b' ',
-        // The standard has none of `&`, `*` and `_`, but CAs use them.
-        PRINTABLE => |byte| byte.is_ascii_alphanumeric() || b" &'()*+,-./:=?_".contains(byte),
+        // The standard has neither `&` nor `*`, but CAs use them.
+        PRINTABLE => |byte| byte.is_ascii_alphanumeric() || b" &'()*+,-./:=?".contains(byte),
         _ => return None,
     };
     let decode = |byte: &u8| is_allowed(byte).then_some(char::from(*byte));

@@ -1,28 +1,48 @@
 //! Certificates and keys from PEM files, with Go's error messages.
 
-use go_compat::pem::{blocks, lenient_blocks};
+use go_compat::pem::{self, Block};
 use rustls::pki_types::CertificateDer;
 
 use crate::Error;
-use crate::formats::loadable::Loadable;
-use crate::formats::public_key::UNSUPPORTED_CURVE;
 
-/// Returns the certificates of a file, in order.
-pub(crate) fn certificates(text: &[u8]) -> Vec<CertificateDer<'static>> {
-    lenient_blocks(text)
-        .into_iter()
-        .filter(|block| block.name == "CERTIFICATE")
-        .map(|block| CertificateDer::from(block.der))
-        .collect()
+/// The certificates of a file, in order.
+pub(crate) type Certificates = Vec<CertificateDer<'static>>;
+
+/// Returns the text of the file at `path`, whose content is `file`.
+pub(crate) fn text(path: &str, file: &[u8]) -> Result<String, Error> {
+    pem::text(file).map_err(|error| Error::Malformed(format!("{path}: {error}")))
+}
+
+/// Returns the certificates of a file, and ignores blocks of other types.
+pub(crate) fn certificates(path: &str, file: &[u8]) -> Result<Certificates, Error> {
+    select(path, file, |block| block.name == "CERTIFICATE")
+}
+
+/// Reads a CA file as etcd's tools do: every block must be a certificate, regardless of its type.
+pub(crate) fn strict_ca_bundle(path: &str, file: &[u8]) -> Result<Certificates, Error> {
+    select(path, file, |_| true)
+}
+
+/// Returns the blocks that `is_wanted` accepts. A certificate that is damaged or has an unusual
+/// label only causes a warning, because etcd starts with the rest of the file.
+fn select(path: &str, file: &[u8], is_wanted: fn(&Block) -> bool) -> Result<Certificates, Error> {
+    let text = text(path, file)?;
+    let wanted = pem::blocks(&text).into_iter().filter(is_wanted);
+    let found: Certificates = wanted.map(|block| block.der.into()).collect();
+    // A certificate has its label twice, and either remains if the other is damaged.
+    if text.matches("CERTIFICATE-").count() > 2 * found.len() {
+        tracing::warn!(path, "skipped a certificate that is not a valid PEM block");
+    }
+    Ok(found)
 }
 
 /// Returns the chain in a certificate file. Fails if it contains no certificate.
-pub(crate) fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let chain = certificates(text);
+pub(crate) fn chain(path: &str, file: &[u8]) -> Result<Certificates, Error> {
+    let chain = certificates(path, file)?;
     if !chain.is_empty() {
         return Ok(chain);
     }
-    Err(Error::Malformed(match &names(text)[..] {
+    Err(Error::Malformed(match &names(&text(path, file)?)[..] {
         [] => "tls: failed to find any PEM data in certificate input".to_owned(),
         [name] if name.ends_with("PRIVATE KEY") => {
             "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may \
@@ -38,30 +58,16 @@ pub(crate) fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> 
 }
 
 /// Returns the types of the PEM blocks in a file.
-fn names(text: &[u8]) -> Vec<String> {
-    blocks(text).into_iter().map(|block| block.name).collect()
-}
-
-/// Parses a CA file strictly, as etcd's tools do: every block must be a certificate, regardless of
-/// its type.
-pub(crate) fn strict_ca_bundle(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let check = |der: Vec<u8>| {
-        let fault = Loadable::parse(&der)?.fault;
-        if let Some(fault) = fault.filter(|fault| fault == UNSUPPORTED_CURVE) {
-            return Err(Error::Malformed(fault));
-        }
-        Ok(CertificateDer::from(der))
-    };
-    blocks(text)
-        .into_iter()
-        .map(|block| check(block.der))
-        .collect()
+fn names(text: &str) -> Vec<String> {
+    let blocks = pem::blocks(text).into_iter();
+    blocks.map(|block| block.name).collect()
 }
 
 /// Returns the content of each private key in a key file, and fails if there is none. As in Go, the
 /// label says only that a block is a private key, and nothing about its encoding.
-pub(crate) fn keys(text: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    let keys: Vec<_> = lenient_blocks(text)
+pub(crate) fn keys(path: &str, file: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    let text = text(path, file)?;
+    let keys: Vec<_> = pem::blocks(&text)
         .into_iter()
         .filter(|block| block.name == "PRIVATE KEY" || block.name.ends_with(" PRIVATE KEY"))
         .map(|block| block.der)
@@ -69,7 +75,7 @@ pub(crate) fn keys(text: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     if !keys.is_empty() {
         return Ok(keys);
     }
-    let text = match &names(text)[..] {
+    let message = match &names(&text)[..] {
         [] => "tls: failed to find any PEM data in key input".to_owned(),
         [name] if name == "CERTIFICATE" => {
             "tls: found a certificate rather than a key in the PEM for the private key".to_owned()
@@ -80,12 +86,20 @@ pub(crate) fn keys(text: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
             names.join(" ")
         ),
     };
-    Err(Error::Malformed(text))
+    Err(Error::Malformed(message))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Certificates, Error};
+
+    fn chain(file: &[u8]) -> Result<Certificates, Error> {
+        super::chain("file", file)
+    }
+
+    fn keys(file: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+        super::keys("file", file)
+    }
 
     /// Windows editors save files with a byte order mark.
     #[test]
@@ -140,27 +154,5 @@ mod tests {
         let both = format!("{KEY}{CERTIFICATE}{CERTIFICATE}");
         assert_eq!(chain(both.as_bytes()).unwrap().len(), 2);
         assert!(keys(format!("{CERTIFICATE}{KEY}").as_bytes()).is_ok());
-    }
-
-    #[test]
-    fn a_bundle_joined_from_files_with_byte_order_marks_has_every_certificate() {
-        let marked = format!("\u{feff}{CERTIFICATE}");
-        let parts: [Vec<u8>; 4] = [
-            marked.clone().into(),
-            marked.trim_end().into(),
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        ];
-        for first in parts
-            .iter()
-            .map(Vec::as_slice)
-            .chain([CERTIFICATE.as_bytes()])
-        {
-            for second in &parts {
-                let bundle = [first, second].concat();
-                assert_eq!(certificates(&bundle).len(), 2);
-                assert_eq!(blocks(&bundle).len(), 2);
-            }
-        }
     }
 }

@@ -12,7 +12,7 @@ use crate::formats::der::{self, INTEGER, Integer, NULL, Reader, SEQUENCE};
 
 /// The largest RSA modulus, in bits, that Go accepts in a handshake and that AWS-LC verifies with.
 pub(crate) const MAX_RSA_BITS: usize = 8192;
-pub(crate) const UNSUPPORTED_CURVE: &str = "x509: unsupported elliptic curve";
+const UNSUPPORTED_CURVE: &str = "x509: unsupported elliptic curve";
 
 /// The OID 1.2.840.10045.2.1.
 const ELLIPTIC_CURVE: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];

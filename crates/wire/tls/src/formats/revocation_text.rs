@@ -5,7 +5,7 @@
 //! remains of a list. Notes, other PEM blocks and lists that are commented out may stay.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use go_compat::pem::{Block, lenient_blocks, to_ascii};
+use go_compat::pem::{self, Block};
 
 use crate::formats::der::{INTEGER, OID, Reader, SEQUENCE};
 use crate::formats::revocation_list::RevocationList;
@@ -23,6 +23,7 @@ const HEAD_CHARS: usize = 24;
 
 const ZEROED: &str = "x509: malformed crl: the file has zeroed or erased bytes";
 const BINARY: &str = "x509: malformed crl: the file has binary data that is not a list";
+const MIXED: &str = "x509: malformed crl: the file mixes text encodings";
 const UNRECOGNIZED: &str = "x509: malformed crl: the file has a damaged or unrecognized list";
 
 /// Returns the lists of a file in DER format. Fails if that might leave one out.
@@ -32,12 +33,12 @@ pub(crate) fn lists(file: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     if file.windows(MIN_ZEROED_BYTES).any(is_zeroed) {
         return Err(ZEROED);
     }
-    let text = to_ascii(file);
     // Every list in DER format has tags in this range.
-    if text.iter().any(|byte| (1..b'\t').contains(byte)) {
+    if file.iter().any(|byte| (1..b'\t').contains(byte)) {
         return Err(BINARY);
     }
-    let (blocks, rest) = split(&String::from_utf8_lossy(&text));
+    let text = pem::text(file).map_err(|_| MIXED)?;
+    let (blocks, rest) = split(&text);
     let (lists, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|one| one.name == LABEL);
     if others.iter().any(hides_list) || has_remains(&rest) {
         return Err(UNRECOGNIZED);
@@ -65,7 +66,7 @@ fn split(text: &str) -> (Vec<Block>, String) {
 /// Reads the block whose label starts `part`. Also returns the text after the block.
 fn first_block(part: &str) -> Option<(Block, &str)> {
     let lines: Vec<_> = part.lines().map(str::trim_start).collect();
-    let block = lenient_blocks(format!("{BEGIN}{}", lines.join("\n")).as_bytes()).pop()?;
+    let block = pem::blocks(&format!("{BEGIN}{}", lines.join("\n"))).pop()?;
     let (_, after) = part.split_once(&format!("-----END {}-----", block.name))?;
     Some((block, after))
 }

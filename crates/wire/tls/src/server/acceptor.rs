@@ -245,6 +245,12 @@ impl ServerTls {
         Ok(tls)
     }
 
+    /// Fails if the revocation list cannot be used, so that clients with certificates are refused.
+    pub fn check_revocation_list(&self) -> Result<(), Error> {
+        let list = self.0.revoked.as_ref().map(Watched::get);
+        list.transpose().map(drop)
+    }
+
     /// Checks all files for changes now instead of at the next handshake, so that an idle listener
     /// also reports invalid files and keeps its metrics current. Costs one `stat` per file if
     /// nothing has changed. Blocks.
@@ -422,8 +428,7 @@ fn trust_source(
             .client_cert_auth
             .then(|| TrustSource::System(Arc::new(TrustStore::system(now())))));
     }
-    let read = |text: &[u8]| Ok(pem::certificates(text));
-    let watched = watch_trust(&files.trusted_ca, read, observer)?;
+    let watched = watch_trust(&files.trusted_ca, pem::certificates, observer)?;
     Ok(Some(TrustSource::File(watched)))
 }
 

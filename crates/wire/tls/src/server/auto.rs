@@ -12,6 +12,9 @@ use rcgen::{
 
 use crate::{Error, TlsFiles, go};
 
+const CERT_FILE: &str = "cert.pem";
+const KEY_FILE: &str = "key.pem";
+
 /// Parameters of a self-signed certificate.
 #[derive(Clone, Debug)]
 pub struct AutoTls<'a> {
@@ -23,6 +26,30 @@ pub struct AutoTls<'a> {
     pub years: u64,
 }
 
+impl AutoTls<'_> {
+    /// Returns whether [`self_signed`] finds its files, and so writes nothing.
+    pub fn exists(&self, fs: &dyn Fs) -> bool {
+        [CERT_FILE, KEY_FILE]
+            .iter()
+            .all(|name| fs.exists(&self.dir.join(name)))
+    }
+
+    /// Fails if no certificate can be generated with these parameters. Writes nothing.
+    pub fn check(&self) -> Result<(), Error> {
+        self.check_years()?;
+        generate(self.hosts, self.years).map(drop)
+    }
+
+    fn check_years(&self) -> Result<(), Error> {
+        if self.years == 0 {
+            return Err(Error::Validity(
+                "selfSignedCertValidity is invalid,it should be greater than 0",
+            ));
+        }
+        Ok(())
+    }
+}
+
 /// Returns the certificate and key in a directory, and generates both if either is missing.
 ///
 /// The pair is also used as the client certificate, with server verification disabled, because the
@@ -32,16 +59,12 @@ pub fn self_signed(fs: &dyn Fs, options: &AutoTls<'_>) -> Result<TlsFiles, Error
         tracing::warn!(error = %error, "cannot generate cert");
         error
     };
-    if options.years == 0 {
-        return Err(log_error(Error::Validity(
-            "selfSignedCertValidity is invalid,it should be greater than 0",
-        )));
-    }
+    options.check_years().map_err(log_error)?;
     let dir = std::path::absolute(options.dir).unwrap_or_else(|_| options.dir.to_owned());
     create_dir(fs, &dir)?;
-    let cert = dir.join("cert.pem");
-    let key = dir.join("key.pem");
-    if !(fs.exists(&cert) && fs.exists(&key)) {
+    let cert = dir.join(CERT_FILE);
+    let key = dir.join(KEY_FILE);
+    if !options.exists(fs) {
         let (cert_pem, key_pem) = generate(options.hosts, options.years).map_err(log_error)?;
         write_atomically(fs, &cert, &cert_pem, 0o644)?;
         tracing::info!(path = %cert.display(), "created cert file");

@@ -33,10 +33,8 @@ impl DialedHost {
     /// Checks that a server's certificate is valid for this host.
     ///
     /// Go matches the host as it is written, so `a.example.` matches a SAN with or without the dot.
-    /// Stele also tries the bare host, because released clients connect to hosts like `10.0.0.1.`.
     pub(crate) fn check(&self, leaf: &Certificate<'_>) -> Result<(), VerifyError> {
-        let as_written = leaf.check_host(&self.0);
-        as_written.or_else(|error| leaf.check_host(self.bare()).map_err(|_| error))
+        leaf.check_host(&self.0)
     }
 
     /// Returns the host without brackets and without a final dot.

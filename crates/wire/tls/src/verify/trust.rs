@@ -8,7 +8,6 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::Error;
 use crate::formats::certificate::Certificate;
-use crate::formats::loadable::Loadable;
 use crate::verify::path::{self, Search};
 use crate::verify::presented::Presented;
 use crate::verify::verify_error::VerifyError;
@@ -23,30 +22,18 @@ pub(crate) struct TrustStore {
     all: Vec<CertificateDer<'static>>,
     /// The subject of each certificate in `all`, so that a handshake parses only those it needs.
     subjects: Vec<DistinguishedName>,
-    /// The certificates of the file that Go cannot parse. They only explain errors.
-    invalid: Vec<Invalid>,
     /// Whether a CA can sign and had not expired when it was loaded.
     has_anchors: bool,
     sends_hints: bool,
 }
 
-/// A certificate that is not trusted.
-#[derive(Debug)]
-struct Invalid {
-    subject: Vec<u8>,
-    fault: String,
-}
-
 impl TrustStore {
     /// Creates a trust store from the certificates of a file. As in etcd, an empty list is valid
-    /// and trusts nothing.
+    /// and trusts nothing, whereas an invalid certificate is an error.
     pub(crate) fn new(certificates: Vec<CertificateDer<'static>>, now: i64) -> Result<Self, Error> {
         let mut trust = Self::default();
         for der in distinct(certificates) {
-            if let Err(fault) = trust.add(&der, now) {
-                let subject = Loadable::parse(&der)?.subject;
-                trust.invalid.push(Invalid { subject, fault });
-            }
+            trust.add(&der, now).map_err(Error::Malformed)?;
         }
         // The hints must fit into one handshake message. An empty list means any CA.
         let length: usize = trust.subjects.iter().map(|a| a.as_ref().len() + 4).sum();
@@ -73,11 +60,6 @@ impl TrustStore {
         self.subjects.push(certificate.subject.raw.to_vec().into());
         self.all.push(der.clone());
         Ok(())
-    }
-
-    /// Returns what is wrong with each certificate that was left out.
-    pub(crate) fn faults(&self) -> impl Iterator<Item = &str> {
-        self.invalid.iter().map(|invalid| invalid.fault.as_str())
     }
 
     /// Returns all trusted certificates.
@@ -125,14 +107,7 @@ impl TrustStore {
             usage,
             algorithms,
         };
-        search.verify(leaf).map_err(|error| {
-            match self.invalid.iter().find(|one| is_named(&one.subject)) {
-                Some(ca) if error == VerifyError::UnknownAuthority => {
-                    VerifyError::invalid_authority(&ca.fault)
-                }
-                _ => error,
-            }
-        })
+        search.verify(leaf)
     }
 }
 

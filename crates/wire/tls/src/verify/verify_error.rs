@@ -74,12 +74,6 @@ impl VerifyError {
         )
     }
 
-    /// The CA that the chain names is in the CA file, but Go cannot parse it.
-    pub(crate) fn invalid_authority(fault: &str) -> Self {
-        let unknown = Self::UnknownAuthority;
-        Self::Other(format!("{unknown} (its CA is not trusted: {fault})"))
-    }
-
     pub(crate) fn path_length() -> Self {
         Self::Other("x509: too many intermediates for path length constraint".to_owned())
     }

@@ -143,22 +143,8 @@ fn describe(identity: &Identity) -> String {
 }
 
 /// Returns whether the reference lists this difference from Go.
-fn is_intended(case: &Case<'_>, ours: &Verdict, go: &str) -> bool {
-    // Finds a short `PrintableString` with an underscore.
-    let has_underscore = |der: &Vec<u8>| {
-        (0..der.len()).any(|at| match &der[at..] {
-            [19, len, rest @ ..] => rest
-                .iter()
-                .take(usize::from(*len))
-                .any(|byte| *byte == b'_'),
-            _ => false,
-        })
-    };
-    let mut documents = case.roots.iter().chain(&case.chain).chain(&case.crl);
-    match ours {
-        Ok(_) => go.contains("invalid PrintableString") && documents.any(has_underscore),
-        Err(error) => error.to_string().ends_with("in place of the entries"),
-    }
+fn is_intended(ours: &Verdict) -> bool {
+    matches!(ours, Err(error) if error.to_string().ends_with("in place of the entries"))
 }
 
 /// Checks every case that the generator prints for these arguments.
@@ -181,9 +167,7 @@ async fn compare(generator: &Path, args: &[&str]) {
             ("server", as_server, case.go_as_server),
             ("client", as_client, case.go_as_client),
         ] {
-            if ours.as_deref().ok() != go.starts_with("ok").then_some(go)
-                && !is_intended(&case, &ours, go)
-            {
+            if ours.as_deref().ok() != go.starts_with("ok").then_some(go) && !is_intended(&ours) {
                 differences.push(format!("{}, as a {role}: {ours:?}, Go: {go}", case.name));
             }
         }

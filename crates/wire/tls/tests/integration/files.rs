@@ -291,45 +291,41 @@ fn make_invalid(params: &mut rcgen::CertificateParams) {
     params.custom_extensions.push(extension);
 }
 
-#[tokio::test]
-async fn a_ca_that_go_rejects_is_not_trusted_but_does_not_prevent_the_start() {
+#[test]
+fn a_certificate_or_ca_that_go_rejects_prevents_the_start() {
     let dir = Dir::new();
     let ca = Ca::new("ca");
+    let fault = "x509: invalid authority info access";
+    let invalid = dir.pair("invalid", &ca.issue("root", make_invalid));
+    assert_eq!(startup_error(&invalid), fault);
+    let mut files = dir.pair("server", &ca.server());
     let invalid = Ca::new("other").intermediate_with("invalid", make_invalid);
-    let mut files = dir.trusting("server", &ca.server(), &ca);
     files.trusted_ca = dir.put("bundle.crt", invalid.pem() + &ca.pem());
-    let server = server(&files);
-    let connect = async |issuer: &Ca| {
-        let files = dir.trusting("client", &issuer.issue("alice", |_| {}), &ca);
-        handshake(&server, &client(&files)).await
-    };
-    assert_eq!(connect(&ca).await.identity().common_name, "alice");
-    assert_eq!(
-        connect(&invalid).await.rejection(),
-        "tls: failed to verify certificate: x509: certificate signed by unknown authority \
-         (its CA is not trusted: x509: invalid authority info access)"
-    );
+    assert_eq!(startup_error(&files), fault);
 }
 
 #[tokio::test]
-async fn a_certificate_that_go_rejects_is_loaded_but_accepted_by_neither_side() {
+async fn a_bundle_from_windows_has_every_ca_unless_it_mixes_encodings() {
     let dir = Dir::new();
-    let ca = Ca::new("ca");
-    let valid = dir.trusting("valid", &ca.server(), &ca);
-    let invalid = dir.trusting("invalid", &ca.issue("root", make_invalid), &ca);
-    let fault = "x509: invalid authority info access";
-    assert_eq!(
-        handshake(&server(&valid), &client(&invalid))
-            .await
-            .rejection(),
-        format!("tls: failed to parse client certificate: {fault}")
-    );
-    assert_eq!(
-        handshake(&server(&invalid), &client(&valid)).await.client,
-        Err(format!(
-            "tls: failed to parse certificate from server: {fault}"
-        ))
-    );
-    // The proxy checks this at its start, which an upgrade must not fail.
-    assert_eq!(tls::common_name(&invalid.cert).unwrap(), "root");
+    let cas = [Ca::new("first"), Ca::new("second")];
+    let utf8 = |ca: &Ca| format!("\u{feff}{}", ca.pem()).replace('\n', "\r\n");
+    let utf16 = |ca: &Ca| Vec::from_iter(utf8(ca).encode_utf16().flat_map(u16::to_le_bytes));
+    let mut files = dir.pair("server", &cas[0].server());
+    for bundle in [
+        cas.each_ref().map(utf8).concat().into_bytes(),
+        cas.each_ref().map(utf16).concat(),
+    ] {
+        files.trusted_ca = dir.put("bundle.crt", bundle);
+        for ca in &cas {
+            let alice = dir.trusting("client", &ca.issue("alice", |_| {}), &cas[0]);
+            handshake(&server(&files), &client(&alice)).await.identity();
+        }
+    }
+    let mut parts = [utf8(&cas[0]).into_bytes(), utf16(&cas[1])];
+    for _ in 0..2 {
+        dir.put("bundle.crt", parts.concat());
+        let error = startup_error(&files);
+        assert!(error.contains("bundle.crt: the file mixes"), "{error}");
+        parts.reverse();
+    }
 }

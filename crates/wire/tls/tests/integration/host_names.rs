@@ -22,7 +22,7 @@ fn verdicts(output: &str) -> BTreeMap<&str, BTreeMap<&str, bool>> {
 }
 
 #[tokio::test]
-async fn dialers_and_their_checks_accept_every_host_that_go_accepts() {
+async fn dialers_and_their_checks_accept_exactly_the_hosts_that_go_accepts() {
     let generator = need!(interop::build_go_binary("chaincheck"));
     let output = Command::new(generator).arg("hosts").output().unwrap();
     let dir = Dir::new();
@@ -34,8 +34,6 @@ async fn dialers_and_their_checks_accept_every_host_that_go_accepts() {
         let files = dir.trusting("peer", &leaf, &ca);
         let chain = Chain::from_file(&files.cert).unwrap();
         for (&host, &is_valid) in &go {
-            // Unlike Go, a dialer also tries the host without its final dot.
-            let expected = is_valid || host.strip_suffix('.').is_some_and(|bare| go[bare]);
             let dialed = handshake_with_host(&listener, &client, host).await.client;
             let by_peers = rejected_by_peers(&files, &[host.to_owned()]);
             let ours = [
@@ -43,7 +41,7 @@ async fn dialers_and_their_checks_accept_every_host_that_go_accepts() {
                 chain.check_host(host).is_ok(),
                 by_peers.is_empty(),
             ];
-            assert_eq!(ours, [expected; 3], "SAN {san}, host {host}: {dialed:?}");
+            assert_eq!(ours, [is_valid; 3], "SAN {san}, host {host}: {dialed:?}");
         }
     }
 }
@@ -84,16 +82,4 @@ async fn peers_accept_each_other_by_an_absolute_allowed_host_name() {
         connect("b.corp.test.").await.client.unwrap_err(),
         "tls: failed to verify certificate: x509: certificate is valid for a.corp.test., not b.corp.test."
     );
-}
-
-#[tokio::test]
-async fn an_address_with_a_final_dot_matches_an_ip_san() {
-    let dir = Dir::new();
-    let ca = Ca::new("ca");
-    let files = dir.pair("server", &ca.server());
-    let client = anonymous_client(&dir, &ca);
-    let outcome = handshake_with_host(&server(&files), &client, "127.0.0.1.").await;
-    outcome.identity();
-    let chain = Chain::from_file(&files.cert).unwrap();
-    assert_eq!(chain.check_host("127.0.0.1."), Ok(()));
 }

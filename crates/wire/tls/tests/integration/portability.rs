@@ -1,4 +1,4 @@
-//! The three kinds of certificates that Stele accepts although etcd 3.7 rejects them.
+//! The two kinds of certificates that Stele accepts although etcd 3.7 rejects them.
 
 use rcgen::{CertificateParams, KeyPair, PKCS_ML_DSA_44, PKCS_ML_DSA_65, PKCS_ML_DSA_87};
 use tls::inspect::{Chain, rejected_by_peers};
@@ -61,26 +61,5 @@ async fn a_negative_serial_number_works_until_it_is_revoked() {
         let outcome = handshake(&server(&files), &client).await.server;
         let revoked = is_revoked.then_some("transport: certificate serial 6fff revoked");
         assert_eq!(outcome.err().as_deref(), revoked, "{listed:x?}");
-    }
-}
-
-#[tokio::test]
-async fn an_underscore_is_the_only_further_character_of_a_printable_string() {
-    let dir = Dir::new();
-    let ca = Ca::new("ca");
-    let issue = || ca.issue("a_b", for_loopback);
-    let utf8 = Chain::from_file(&dir.pair("utf8", &issue()).cert).unwrap();
-    assert_eq!(utf8.rejected_by_etcd(), None);
-    let printable = |name: &[u8]| ca.patch(issue(), b"\x0c\x03a_b", &[b"\x13\x03", name].concat());
-    let reason = "it has an underscore in a PrintableString";
-    assert_accepted(&ca, &printable(b"a_b"), "a_b", reason).await;
-    let server = server(&dir.trusting("server", &ca.server(), &ca));
-    for name in [b"a_@", b"a_\0", b"a_\xe9"] {
-        let client = client(&dir.trusting("client", &printable(name), &ca));
-        let rejection = handshake(&server, &client).await.rejection();
-        assert!(
-            rejection.ends_with("invalid attribute value"),
-            "{rejection}"
-        );
     }
 }

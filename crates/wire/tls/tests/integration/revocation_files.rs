@@ -110,7 +110,7 @@ async fn zeroed_or_binary_parts_make_a_file_malformed() {
     let pem = pem.as_bytes();
     let bob_pem = bob_pem.as_bytes();
     let zeros = &[0; 300][..];
-    let cases: [(&str, &[&[u8]]); 15] = [
+    let cases: [(&str, &[&[u8]]); 17] = [
         ("empty", &[]),
         ("zeros", &[zeros]),
         ("PEM and zeros", &[pem, zeros]),
@@ -118,6 +118,8 @@ async fn zeroed_or_binary_parts_make_a_file_malformed() {
         ("zeroed marker", &[pem, &zeros[..5], &bob_pem[5..]]),
         ("UTF-16 and zeros", &[&marked, zeros]),
         ("UTF-16 without a mark", &[pem, &unmarked]),
+        ("UTF-16 and UTF-8", &[&marked, bob_pem]),
+        ("UTF-8 and UTF-16", &[bob_pem, &marked]),
         ("PEM and DER", &[pem, bob_der]),
         ("DER and PEM", &[der, bob_pem]),
         ("DER and damaged PEM", &[der, &bob_pem[3..]]),
@@ -175,7 +177,7 @@ async fn notes_and_other_blocks_may_surround_the_lists() {
         ),
         format!("\u{feff}{pem}\u{feff}{bob_pem}\0").replace('\n', "\r\n"),
     ];
-    let certificate = go_compat::pem::blocks(fixture.ca.pem().as_bytes());
+    let certificate = go_compat::pem::blocks(&fixture.ca.pem());
     let others = [
         utf16(&format!("\u{feff}{pem}{bob_pem}")),
         [der, &b"\n"[..], bob_der, b"\0"].concat(),
