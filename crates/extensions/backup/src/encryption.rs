@@ -180,7 +180,7 @@ fn read_key_file(path: &Path) -> Result<String, Error> {
             path.display()
         ))
     })?;
-    Ok(String::from_utf8_lossy(&go_compat::decode_bom(&bytes)).into_owned())
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }
 
 fn key_lines(text: &str) -> impl Iterator<Item = &str> {

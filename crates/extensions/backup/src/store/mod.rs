@@ -16,7 +16,7 @@ pub use self::detached::Detached;
 pub use self::directory::Directory;
 pub use self::location::{Location, OpenOptions};
 pub use self::memory::{Fault, Memory};
-pub use self::mounts::{mount_point, require_mounted};
+pub use self::mounts::require_mounted;
 use crate::{Error, Id};
 
 /// This many transferred bytes are one unit of [`Store::activity`]. The headers of retried requests

@@ -1,20 +1,17 @@
 //! The configuration of the S3 client, from the URL and the environment.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::{ClientOptions, RetryConfig};
 use url::{Host, Url};
 
-use super::connect::Connector;
+use super::connector::Connector;
 use super::credentials::Credentials;
 use super::guards::{self, MAX_SETTING_BYTES, check_url};
 use super::{RETRY_TIMEOUT, S3};
 use crate::Error;
 
-/// Timeout for opening a TCP connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Retries of a writer's request, unless the store is only busy. The writer repeats the step anyway,
 /// and reports the failure.
 const WRITER_RETRIES: usize = 2;
@@ -238,17 +235,14 @@ impl S3 {
         Ok(region)
     }
 
-    pub(super) fn connector(&self) -> Result<Connector, Error> {
-        let bundle = self.variable(&["AWS_CA_BUNDLE"]);
-        if let Some(path) = bundle {
-            let invalid = |reason: &str| Error::Config(format!("AWS_CA_BUNDLE {path}: {reason}"));
-            let pem = std::fs::read(path).map_err(|error| invalid(&go_compat::os_error(&error)))?;
-            if !String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----") {
-                return Err(invalid("no valid certificate"));
-            }
-        }
-        let transferred = Arc::clone(&self.transferred);
-        Ok(Connector::new(bundle, CONNECT_TIMEOUT, transferred))
+    pub(super) fn connector(&self, credentials: &Credentials) -> Result<Connector, Error> {
+        let tls = tls::https_config(self.variable(&["AWS_CA_BUNDLE"]));
+        Ok(Connector {
+            tls: tls.map_err(|error| Error::Config(format!("AWS_CA_BUNDLE: {error}")))?,
+            allows_http: false,
+            has_token: !matches!(credentials, Credentials::Key(key) if key.token.is_none()),
+            transferred: Arc::clone(&self.transferred),
+        })
     }
 
     /// Checks the files that the library reads for each new temporary key.

@@ -57,7 +57,7 @@ impl Credentials {
         let default = || variable("HOME").map(|home| format!("{home}/.aws/credentials"));
         let path = chosen.clone().or_else(default).ok_or_else(none)?;
         let text = match std::fs::read(&path) {
-            Ok(bytes) => String::from_utf8_lossy(&go_compat::decode_bom(&bytes)).into_owned(),
+            Ok(bytes) => encoding_rs::UTF_8.decode(&bytes).0.into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound && chosen.is_none() => {
                 return Err(none());
             }

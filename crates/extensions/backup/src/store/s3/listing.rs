@@ -10,8 +10,7 @@ use object_store::aws::AwsAuthorizer;
 use object_store::client::{HttpRequest, HttpRequestBody};
 use serde::Deserialize;
 
-use super::connect::BoxError;
-use super::{RETRY_TIMEOUT, S3, Session};
+use super::{BoxError, RETRY_TIMEOUT, S3, Session};
 use crate::Error;
 
 /// Maximum length of a continuation token or a marker in bytes. It becomes part of a URL.

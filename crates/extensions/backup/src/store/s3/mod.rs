@@ -2,13 +2,11 @@
 //! listings and deletions, which every compatible server has.
 
 mod client;
-mod connect;
+mod connector;
 mod credentials;
 mod guards;
 mod listing;
 mod slow_down;
-mod stream;
-mod transport;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +23,6 @@ use primitives::Mutex;
 use tokio::runtime::Runtime;
 
 use self::client::Target;
-use self::connect::BoxError;
 use self::credentials::Credentials;
 use self::listing::Query;
 use super::location::Bucket;
@@ -40,6 +37,8 @@ const MAX_KEY_BYTES: usize = 1024;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length to which an error message is truncated.
 const MAX_ERROR_CHARS: usize = 600;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A directory in a bucket.
 pub(super) struct S3 {
@@ -105,9 +104,9 @@ impl S3 {
             ))
         };
         let target = self.target()?;
-        let connector = self.connector()?;
+        let connector = self.connector(&credentials)?;
         let builder = self.builder(&target, &connector, &credentials)?;
-        let client = guards::build(builder).map_err(|error| invalid(&error))?;
+        let client = quietly(|| guards::build(builder)).map_err(|error| invalid(&error))?;
         let http = HttpConnector::connect(&connector, &target.client_options());
         let http = http.map_err(|error| invalid(&error))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -147,14 +146,13 @@ impl S3 {
             .then(|| name.trim_start_matches('/').to_owned())
     }
 
-    /// Runs a request on the calling thread. The libraries' own log lines are suppressed, because
-    /// they can contain headers and response bodies.
+    /// Runs a request on the calling thread.
     fn call<T>(
         &self,
         request: impl AsyncFnOnce(&Session) -> Result<T, BoxError>,
     ) -> Result<T, Error> {
-        tracing::dispatcher::with_default(&tracing::Dispatch::none(), || {
-            let session = self.session()?;
+        let session = self.session()?;
+        quietly(|| {
             let cancelled = async {
                 while !(self.cancel)() {
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -178,6 +176,11 @@ impl S3 {
                 })
         })
     }
+}
+
+/// Runs `work` without the libraries' own log lines, which can contain headers and response bodies.
+fn quietly<T>(work: impl FnOnce() -> T) -> T {
+    tracing::dispatcher::with_default(&tracing::Dispatch::none(), work)
 }
 
 /// Formats an error with its root cause.

@@ -6,9 +6,12 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt as _, Limited};
-use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
+use object_store::client::{
+    HttpClient, HttpError, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+};
 use tokio::time::{Instant, sleep};
 
 use super::RETRY_TIMEOUT;
@@ -40,6 +43,12 @@ impl HttpService for Patient {
     }
 }
 
+/// Reads a body that has at most an error message. One that is long or broken counts as empty.
+pub(super) async fn read_short(body: HttpResponseBody) -> Bytes {
+    let body = Limited::new(body, MAX_ERROR_BYTES).collect().await;
+    body.unwrap_or_default().to_bytes()
+}
+
 /// Returns the response, and whether it asks the client to slow down.
 async fn examine(response: HttpResponse) -> (HttpResponse, bool) {
     let status = response.status();
@@ -51,8 +60,7 @@ async fn examine(response: HttpResponse) -> (HttpResponse, bool) {
         _ => return (response, status == StatusCode::TOO_MANY_REQUESTS),
     };
     let (head, body) = response.into_parts();
-    let body = Limited::new(body, MAX_ERROR_BYTES).collect().await;
-    let body = body.unwrap_or_default().to_bytes();
+    let body = read_short(body).await;
     let is_busy = String::from_utf8_lossy(&body).contains(code);
     (HttpResponse::from_parts(head, body.into()), is_busy)
 }
