@@ -112,7 +112,7 @@ deb() {
   tree "$folder/data"
   install -d "$folder/control"
   install -m 755 "$here"/debian/{preinst,postinst,prerm,postrm} "$folder/control"
-  install -m 644 "$here"/debian/{functions,check-volumes} "$folder/control"
+  install -m 644 "$here/debian/functions" "$folder/control"
   cat >"$folder/control/control" <<END
 Package: stele
 Version: $version

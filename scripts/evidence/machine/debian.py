@@ -8,6 +8,7 @@ from .host import CACHE, block, expect, step, until
 PAGE = "operating/install.md"
 SETTINGS = "/etc/default/etcd"
 LISTEN = "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\nETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379\n"
+RELEASE_FILE = "/etc/stele/act-as-release"
 MAIN_PID = "systemctl show --value --property=MainPID etcd"
 # systemd starts etcd.service again whenever it restarts this application.
 APPLICATION = """[Unit]
@@ -92,16 +93,16 @@ def lose_linked_volume(guest: Guest) -> None:
         umount /srv/volume
         rm -r /var/lib/etcd/default
         ln -s /srv/volume /var/lib/etcd/default
-        echo '/dev/vdb /srv/volume ext4 noauto,broken' >>/etc/fstab
+        echo '/dev/vdb /srv/volume ext4 nofail,broken' >>/etc/fstab
         systemctl daemon-reload""")
-    # The package has not seen the link yet.
     expect_no_start_without_volume(guest)
-    guest.run(block(PAGE, "dpkg-reconfigure"))
     guest.reboot()
     expect_no_start_without_volume(guest)
-    guest.run("systemctl stop etcd")
-    # With noauto, only the service's dependency mounts the volume.
-    guest.run("sed -i s/,broken// /etc/fstab && systemctl daemon-reload && systemctl start etcd")
+    guest.run("systemctl stop etcd && sed -i s/,broken// /etc/fstab")
+    # Only the service's dependency mounts the volume.
+    dependency = block(PAGE, "RequiresMountsFor").replace("/srv/etcd", "/srv/volume")
+    guest.write("/etc/systemd/system/etcd.service.d/volume.conf", dependency)
+    guest.run("systemctl daemon-reload && systemctl start etcd")
 
 
 def install(artifacts: Artifacts) -> str:
@@ -116,7 +117,7 @@ def install(artifacts: Artifacts) -> str:
         guest.reboot()
     expect_service(guest, audit, "stele")
     step("rebooted")
-    guest.run("apt purge stele && ! systemctl is-active etcd")
+    guest.run(f"apt purge stele && test ! -e {RELEASE_FILE} && ! systemctl is-active etcd")
     guest.run(block(PAGE, "apt install ./dist"))
     expect_service(guest, audit, "stele")
     step("purged and installed again")
@@ -131,7 +132,7 @@ def install(artifacts: Artifacts) -> str:
 
 
 def install_beside_other_etcd(guest: Guest) -> None:
-    """No step of the package may stop, block or disable a service that runs another program."""
+    """No step of the package may stop or disable a service that runs another program."""
     guest.run("dpkg-deb --extract /srv/packages/etcd-server*.deb /tmp/old && cp /tmp/old/usr/bin/etcd /usr/local/bin")
     guest.write("/lib/systemd/system/etcd.service", OTHER_UNIT)
     guest.run("systemctl enable --now etcd")
@@ -148,17 +149,17 @@ def install_beside_other_etcd(guest: Guest) -> None:
 
 
 def interrupt_takeover(guest: Guest) -> None:
-    """Runs dpkg's steps one by one. Neither another unit nor a reboot may start the member before the last one."""
-    guest.run("umask 027 && mkdir /etc/systemd/system/etcd.service.d")
-    guest.run("dpkg --remove etcd-server etcd-client && dpkg --unpack dist/*.deb")
-    is_blocked = "journalctl --boot --unit etcd | grep 'The start is blocked'"
+    """Runs dpkg's steps one by one. Another unit and a reboot start the member before the last one."""
+    guest.run("dpkg --remove etcd-server etcd-client && dpkg --unpack dist/*.deb && systemctl daemon-reload")
     guest.run("systemctl kill --signal=KILL application")
-    guest.wait_for(is_blocked)
-    # A package that disables its unit would otherwise make the next check trivial.
-    guest.run("systemctl enable etcd")
+    guest.wait_for("systemctl is-active etcd")
     guest.reboot()
-    guest.wait_for(is_blocked)
+    guest.wait_for("systemctl is-active etcd")
     guest.run("dpkg --configure -a")
+
+
+def agreed_version(audit: Audit) -> str:
+    return until("the cluster version", lambda: audit.client.cluster_version().replace("not_decided", ""))
 
 
 def link_data_and_connect_application(guest: Guest) -> None:
@@ -175,7 +176,7 @@ def takeover(artifacts: Artifacts) -> str:
     guest.write("/etc/systemd/system/application.service", APPLICATION)
     guest.run("apt install etcd-server etcd-client && systemctl enable --now application")
     expect_service(guest, audit, "etcd-server")
-    version = until("the cluster version", lambda: audit.client.cluster_version().replace("not_decided", ""))
+    version = agreed_version(audit)
 
     def expect_taken_over() -> None:
         expect_service(guest, audit, "stele")
@@ -207,11 +208,22 @@ def takeover(artifacts: Artifacts) -> str:
 def upgrade(artifacts: Artifacts) -> str:
     guest, audit = boot(artifacts)
     guest.write(SETTINGS, LISTEN)
-    for package in ["earlier.deb", "dist/*.deb", "earlier.deb", "dist/*.deb"]:
-        with audit.writing():
-            guest.run(f"dpkg --install {package}")
-        expect_service(guest, audit, "stele")
-        step(package)
+    guest.run("apt install etcd-server etcd-client")
+    expect_service(guest, audit, "etcd-server")
+
+    def install_each(packages: list[str], version: str) -> None:
+        for package in packages:
+            with audit.writing():
+                guest.run(f"dpkg --install {package}")
+            expect_service(guest, audit, "stele")
+            expect(agreed_version(audit) == version, f"{package} has changed the cluster version")
+            step(package)
+
+    install_each(["earlier.deb", "dist/*.deb"], agreed_version(audit))
+    # The earlier package has put the release into the settings. Without it, the migration finishes.
+    guest.run(f"sed -i /^ETCD_ACT_AS_RELEASE=/d {SETTINGS} && systemctl restart etcd")
+    until("the end of the migration", lambda: agreed_version(audit) == "3.7.0")
+    install_each(["earlier.deb", "dist/*.deb"], "3.7.0")
     guest.reboot()
     expect_service(guest, audit, "stele")
     release = (CACHE / "earlier/stamp").read_text().strip()

@@ -9,7 +9,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here/../../.."
 PATH=$PATH:/usr/sbin:/sbin
 
-earlier_release=ebed1d34
+earlier_release=533bf4aa
 # shellcheck disable=SC2016
 mirror=${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n '1 { s|/$||; p }')}
 : "${mirror:?apt knows no Debian mirror; set DEBIAN_MIRROR, or run apt-get update on Debian}"

@@ -339,8 +339,6 @@ fn documented(heading: &str) -> String {
 fn check_replacement(packages: &Path, scratch: &Path) {
     let old = need!(interop::etcd(Version::V34));
     std::fs::create_dir(scratch).expect("a new folder");
-    let ports = [Port::reserve(), Port::reserve()];
-    let [client, peer] = [0, 1].map(|at| format!("http://127.0.0.1:{}", ports[at].number()));
     let variables = [
         (
             "PACKAGE",
@@ -352,26 +350,25 @@ fn check_replacement(packages: &Path, scratch: &Path) {
             path_str(&old.with_file_name("etcdctl")).into(),
         ),
         ("SCRATCH", path_str(scratch).into()),
-        ("CLIENT_URL", client),
-        ("PEER_URL", peer),
         ("INSTALL", documented("### Debian package")),
         ("ROLL_BACK", documented("### Roll back the package")),
     ];
     let variables = variables.map(|(name, value)| format!("{name}={value}"));
     let script = cache::workspace().join("crates/dev/testkit/tests/e2e/tooling/debian.sh");
-    let private = ["--mount", "--pid", "--fork", "--kill-child", "bash"];
+    let private = ["--mount", "--net", "--pid", "--fork", "--kill-child"];
     let run_script = |args: &[&str]| {
         let mut command = root::env();
         command
             .args(&variables)
             .arg("unshare")
             .args(private)
+            .arg("bash")
             .arg(&script)
             .args(args);
         Etcdctl::offline(command.get_program()).run(command.get_args())
     };
     if run_script(&["probe"]).code != 0 {
-        return skip::report(&Skip::new("needs root, namespaces, overlayfs and apt"));
+        return skip::report(&Skip::new("needs root, namespaces, overlayfs, apt and ip"));
     }
     run_script(&[]).ok();
 }
