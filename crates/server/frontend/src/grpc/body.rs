@@ -93,18 +93,7 @@ impl ResponseBody {
         Self(Kind::FeedStream(Box::new(FeedStream {
             work: WakeGated::new(work),
             feed,
-            delays_headers: false,
         })))
-    }
-
-    /// Sets whether a stream sends its headers with its first message or its status, and not at once.
-    pub(super) fn delaying_headers(mut self, delays: bool) -> Self {
-        match &mut self.0 {
-            Kind::Stream(stream) => stream.delays_headers = delays,
-            Kind::FeedStream(stream) => stream.delays_headers = delays,
-            _ => {}
-        }
-        self
     }
 
     /// Returns a copy of the chunks that complete the current message, if the body can encode them twice.
@@ -234,7 +223,6 @@ pub(super) trait Feed: Send {
 struct FeedStream {
     work: WakeGated<Work>,
     feed: Box<dyn Feed>,
-    delays_headers: bool,
 }
 
 impl std::fmt::Debug for FeedStream {
@@ -270,7 +258,6 @@ struct Stream {
     idle: bool,
     /// See [`ResponseBody::running_ahead`].
     runs_ahead: bool,
-    delays_headers: bool,
     responder: Option<Box<dyn InlineResponder>>,
 }
 
@@ -294,7 +281,6 @@ impl Stream {
             final_status: Status::ok(""),
             idle: false,
             runs_ahead: false,
-            delays_headers: false,
             responder: None,
         }
     }
@@ -436,12 +422,9 @@ impl http2::Content for ResponseBody {
         }
     }
 
+    /// As in etcd, a stream sends its headers with its first message or its status.
     fn delays_headers(&self) -> bool {
-        match &self.0 {
-            Kind::Stream(stream) => stream.delays_headers,
-            Kind::FeedStream(stream) => stream.delays_headers,
-            _ => false,
-        }
+        matches!(self.0, Kind::Stream(_) | Kind::FeedStream(_))
     }
 
     fn rest_of_message(&self) -> usize {

@@ -8,7 +8,7 @@ use api::Error;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::Authority;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue};
 use member_api::method::{Kind, Method};
 use member_api::{AuditedCall, Caller, Connection, Entrant};
 use net::{Incoming, Secured};
@@ -178,19 +178,6 @@ impl Call {
     /// Returns whether the client is known to retry calls and resume streams on another member.
     pub fn fails_over(&self) -> bool {
         !self.head.is_json && self.head.headers.contains_key("client-api-version")
-    }
-
-    /// Returns whether a stream's headers wait for its first message, as in etcd.
-    ///
-    /// tonic and our client return a stream only once its headers have arrived. Programs that were written
-    /// against Stele may wait for that before they send their first request.
-    pub fn delays_headers(&self) -> bool {
-        !self.agent_contains("tonic") && !self.agent_contains("stele-client")
-    }
-
-    fn agent_contains(&self, name: &str) -> bool {
-        let agent = self.head.headers.get(header::USER_AGENT);
-        agent.is_some_and(|agent| agent.to_str().is_ok_and(|agent| agent.contains(name)))
     }
 
     /// Describes a call that began at `started`, if it may be refused early.

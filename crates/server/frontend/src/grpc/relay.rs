@@ -151,13 +151,11 @@ impl<R: Relay> RelayServer<R> {
             Ok(mut call) => Box::pin(async move {
                 call.set_remote(remote);
                 let tally = Tally::start(Arc::clone(&self.metrics), call.method);
-                let delays_headers = call.delays_headers();
                 let (info, messages) = split(*call, remote);
                 if info.method.info().kind == Kind::Unary {
                     self.unary(info, messages, &tally, &budget).await
                 } else {
-                    let response = self.stream(info, messages, tally);
-                    response.map(|body| body.delaying_headers(delays_headers))
+                    self.stream(info, messages, tally)
                 }
             }),
             Err(rejection) => Box::pin(std::future::ready(*rejection)),

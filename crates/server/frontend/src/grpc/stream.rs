@@ -53,16 +53,14 @@ impl<F: Frontend> OpenStream<F> {
     where
         W: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let delays_headers = call.delays_headers();
-        let body = ResponseBody::stream(|outbox| {
+        ResponseBody::stream(|outbox| {
             let sender = ResponseSender {
                 outbox,
                 tally: Arc::clone(&self.tally),
             };
             let work = work(Arc::clone(&self.services), call, sender);
             self.run(work)
-        });
-        body.delaying_headers(delays_headers)
+        })
     }
 
     /// Runs `work` under the client's timeout, and records the result.

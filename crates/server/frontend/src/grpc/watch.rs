@@ -46,7 +46,6 @@ impl<F: Frontend> Services<F> {
         let can_resume = call.fails_over() && !matches!(call.caller(), Caller::Token(_));
         let failover = (call.requires_leader() && can_resume)
             .then(|| Box::pin(Arc::clone(services).interrupt_while_stuck(control.clone())));
-        let delays_headers = call.delays_headers();
         let requests =
             Box::pin(Arc::clone(services).handle_watch_requests(*call, control, Arc::clone(tally)));
         let work = Box::pin(opened.run(async move {
@@ -59,8 +58,7 @@ impl<F: Frontend> Services<F> {
                 None => requests.await,
             }
         }));
-        let body = ResponseBody::from_feed(work, Box::new(responses));
-        Response::new(body.delaying_headers(delays_headers))
+        Response::new(ResponseBody::from_feed(work, Box::new(responses)))
     }
 
     /// Makes the client of a stuck member resume its watchers at its next endpoint. New streams are

@@ -111,11 +111,11 @@ async fn require_leader_stream_fails_after_leader_loss() {
     request
         .metadata_mut()
         .insert("hasleader", "true".parse().unwrap());
-    let mut stream = lease.lease_keep_alive(request).await.unwrap().into_inner();
     sender
         .send(pb::LeaseKeepAliveRequest { id: 4 })
         .await
         .unwrap();
+    let mut stream = lease.lease_keep_alive(request).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap().unwrap().ttl, 5);
     server.fake.leader.store(false, Ordering::SeqCst);
     let status = stream.message().await.unwrap_err();
@@ -327,8 +327,7 @@ async fn range_stream_outlasts_leader_changes_but_not_a_timeout() {
         assert_eq!(merged(&all(stream.into_inner()).await).count, 1);
 
         *server.fake.read_errors.lock().unwrap() = vec![Error::Timeout];
-        let mut stream = kv.range_stream(request).await.unwrap().into_inner();
-        let status = stream.message().await.unwrap_err();
+        let status = kv.range_stream(request).await.unwrap_err();
         assert_eq!(status.message(), Error::Timeout.text());
     }
 }
@@ -338,15 +337,15 @@ async fn shutdown_closes_streams_and_lets_calls_finish() {
     let mut server = TestServer::start();
     let mut lease = LeaseClient::new(server.channel().await);
     let (sender, receiver) = mpsc::channel(1);
+    sender
+        .send(pb::LeaseKeepAliveRequest { id: 4 })
+        .await
+        .unwrap();
     let mut stream = lease
         .lease_keep_alive(ReceiverStream::new(receiver))
         .await
         .unwrap()
         .into_inner();
-    sender
-        .send(pb::LeaseKeepAliveRequest { id: 4 })
-        .await
-        .unwrap();
     assert_eq!(stream.message().await.unwrap().unwrap().ttl, 5);
     let stopped = tokio::task::spawn_blocking(move || {
         server.stop();

@@ -4,19 +4,21 @@ use std::sync::atomic::Ordering;
 
 use api::etcdserverpb as pb;
 use api::mvccpb;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use member_api::State as _;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Streaming};
+use tonic::{Code, Request, Status};
 use watch::{Event, EventKind, History};
 
 use crate::fake::{MEMBER_ID, TestServer};
 
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
-    responses: Streaming<pb::WatchResponse>,
+    responses: BoxStream<'static, Result<pb::WatchResponse, Status>>,
 }
 
 impl Stream {
@@ -30,7 +32,11 @@ impl Stream {
         }
         let mut client =
             WatchClient::new(server.channel().await).max_decoding_message_size(usize::MAX);
-        let responses = client.watch(request).await.unwrap().into_inner();
+        // The call returns only with the first response.
+        let call = tokio::spawn(async move { client.watch(request).await });
+        let responses =
+            stream::once(async { call.await.unwrap().map(tonic::Response::into_inner) });
+        let responses = responses.try_flatten().boxed();
         Self {
             requests,
             responses,
@@ -54,7 +60,7 @@ impl Stream {
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
-        self.responses.message().await.unwrap().unwrap()
+        self.responses.try_next().await.unwrap().unwrap()
     }
 }
 
@@ -72,7 +78,7 @@ async fn require_leader_stream_outlasts_a_brief_stall() {
     let checks = [true, true, false, true, true, true];
     *server.fake.stuck_checks.lock().unwrap() = checks.into_iter().rev().collect();
     let mut stream = Stream::open(&server, true).await;
-    let status = stream.responses.message().await.unwrap_err();
+    let status = stream.responses.try_next().await.unwrap_err();
     assert_eq!(status.message(), "etcdserver: request timed out");
     assert!(server.fake.stuck_checks.lock().unwrap().is_empty());
 }
@@ -330,7 +336,7 @@ async fn half_closed_stream_keeps_receiving_events() {
     for _ in 0..3 {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         server.fake.publish("k", "v");
-        assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
+        assert_eq!(responses.try_next().await.unwrap().unwrap().events.len(), 1);
     }
 }
 
@@ -342,7 +348,7 @@ async fn streams_close_on_leader_loss_or_shutdown() {
     requiring_leader.create(on("k", "")).await;
     plain.create(on("k", "")).await;
     server.fake.leader.store(false, Ordering::SeqCst);
-    let status = requiring_leader.responses.message().await.unwrap_err();
+    let status = requiring_leader.responses.try_next().await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),
         (Code::Unavailable, "etcdserver: no leader")
@@ -350,7 +356,7 @@ async fn streams_close_on_leader_loss_or_shutdown() {
     server.fake.publish("k", "v");
     assert_eq!(plain.next().await.events.len(), 1);
     let stopped = tokio::task::spawn_blocking(move || server.stop());
-    let status = plain.responses.message().await.unwrap_err();
+    let status = plain.responses.try_next().await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),
         (Code::Unavailable, "etcdserver: server stopped")

@@ -201,40 +201,23 @@ async fn the_limit_on_streams_is_announced_as_by_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_tonic_and_our_client_get_the_headers_of_a_stream_at_once() {
+async fn the_headers_of_a_stream_wait_for_its_first_message() {
     let server = Server::fresh(own::etcd());
     let proxy = Proxy::start(&own::etcd(), Kind::Grpc, &[server.endpoint()], &[]);
-    let agents = [
-        ("app tonic/0.14.9", true),
-        ("stele-client/0.1.0", true),
-        ("grpc-go/1.83.0", false),
-    ];
     for endpoint in [server.endpoint(), proxy.endpoint()] {
         let address = Address { endpoint, ca: None };
-        for (agent, is_early) in agents {
-            for (method, request) in [
-                ("Watch", r#"{"create_request":{}}"#),
-                ("LeaseKeepAlive", "{}"),
-            ] {
-                let wait = if is_early {
-                    Step::Headers
-                } else {
-                    Step::Listen
-                };
-                let scene = Scene::call(Grpc, method, "").header("user-agent", agent);
-                let scene = scene.then([wait, Step::Send(request.to_owned()), Step::Messages(1)]);
-                let client = scene.play(&address, false).await;
-                let expected = if is_early {
-                    "headers, > send, body"
-                } else {
-                    "> send, headers, body"
-                };
-                assert_eq!(
-                    client.transcript.aspects()["events"],
-                    expected,
-                    "{agent}, {method}"
-                );
-            }
+        for (method, request) in [
+            ("Watch", r#"{"create_request":{}}"#),
+            ("LeaseKeepAlive", "{}"),
+        ] {
+            let steps = [
+                Step::Listen,
+                Step::Send(request.to_owned()),
+                Step::Messages(1),
+            ];
+            let scene = Scene::call(Grpc, method, "").then(steps);
+            let aspects = scene.play(&address, false).await.transcript.aspects();
+            assert_eq!(aspects["events"], "> send, headers, body", "{method}");
         }
     }
 }

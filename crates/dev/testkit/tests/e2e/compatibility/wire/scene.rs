@@ -24,8 +24,6 @@ pub enum Step {
     Ping,
     /// Makes a JSON call to this path on another connection.
     Post(&'static str, String),
-    /// Waits for the headers of the response.
-    Headers,
     /// Waits until the stream has had this many messages.
     Messages(usize),
     /// Waits for the end of the response or of the connection.
@@ -163,7 +161,6 @@ impl Scene {
                 client.transcript.note(format!("> {path}"));
                 post(address, path, json).await;
             }
-            Step::Headers => client.read_until(timeout, Transcript::has_headers).await,
             Step::Messages(count) => {
                 let is_done = |it: &Transcript| it.messages() >= *count || it.has_ended();
                 client.read_until(timeout, is_done).await;
