@@ -68,12 +68,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
         let started = member.now();
         let poll = Poll::take(member, &backups.peers).await;
         let known = backups.shared().lineage;
-        learn(
-            &backups,
-            &poll,
-            is_current,
-            member.now().saturating_sub(started),
-        );
+        learn(&backups, &poll, member.now().saturating_sub(started));
         keys::compare(&backups, &poll.reports).await;
         let is_settled = decide(&backups, &poll, is_current, started);
         marker::store(&backups).await;
@@ -134,7 +129,7 @@ pub(super) async fn wait_for_peers(backups: &Backups) {
 }
 
 /// Adopts what the peers know about the history, from a poll that has taken `took`.
-fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
+fn learn(backups: &Backups, poll: &Poll, took: Duration) {
     let mut shared = backups.shared();
     let reports = || poll.reports.iter();
     shared.does_peer_encrypt = reports().any(|r| r.is_eligible && r.status.is_encrypted);
@@ -147,9 +142,7 @@ fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
     if shared.current_at.is_none() {
         return;
     }
-    // An earlier release does not say whether it has removed this member.
-    let trusted = reports().filter(|report| is_current || report.members.is_some());
-    let newest = trusted.filter_map(|report| report.lineage).max();
+    let newest = reports().filter_map(|report| report.lineage).max();
     if newest > shared.lineage {
         shared.lineage = newest;
         shared.unannounced_since = None;
@@ -158,15 +151,13 @@ fn learn(backups: &Backups, poll: &Poll, is_current: bool, took: Duration) {
         return;
     };
     for report in reports().filter(|report| report.lineage == Some(lineage)) {
-        // Earlier releases report only the head.
-        let has_head = report.status.progress.head.is_some();
-        let stored = report.stored.or(has_head.then_some(lineage.history));
         let is_news = |history: &Id| *history == lineage.history || shared.stored.is_none();
-        if let Some(history) = stored.filter(is_news)
+        if let Some(history) = report.stored.filter(is_news)
             && url_id(&report.status.url) == url
         {
             backups.note_stored(&mut shared, history);
         }
+        let has_head = report.status.progress.head.is_some();
         if report.is_writer && !report.has_yielded && has_head && !shared.is_writer {
             // A writer without recipients may be about to yield. It forgets the encryption only
             // once it has written without.

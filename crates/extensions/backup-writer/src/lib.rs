@@ -303,8 +303,7 @@ impl Backups {
     fn report(&self) -> Report {
         let mut report = self.report_without_members();
         // They are read after the history, so a forced cluster's never comes with the old members.
-        let members = self.member.membership().members().map(|it| it.id).collect();
-        report.members = Some(members);
+        report.members = self.member.membership().members().map(|it| it.id).collect();
         report
     }
 
@@ -331,10 +330,10 @@ impl Backups {
             is_failing: now < shared.failing_until || is_in_doubt,
             is_writer: shared.is_writer,
             is_leader: member.is_leader(),
-            members: None,
+            members: Vec::new(),
             keys: shared.keys,
             has_unusable_keys: shared.key_error.is_some(),
-            would_change_keys: Some(shared.would_change_keys()),
+            would_change_keys: shared.would_change_keys(),
             lineage: shared.lineage,
             stored: shared.stored,
             clock: self.journal.clocks().aligned_reading(),

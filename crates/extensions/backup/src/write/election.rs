@@ -27,14 +27,14 @@ pub struct Report {
     pub is_writer: bool,
     /// Whether it is the Raft leader.
     pub is_leader: bool,
-    /// The members of its cluster. Earlier releases do not report them.
-    pub members: Option<Vec<u64>>,
+    /// The members of its cluster.
+    pub members: Vec<u64>,
     /// The [hash of its public keys](super::Settings::keys).
     pub keys: Option<Id>,
     /// Whether one of its key files cannot be read or parsed.
     pub has_unusable_keys: bool,
-    /// Whether those differ from the last writer's. Earlier releases do not report it.
-    pub would_change_keys: Option<bool>,
+    /// Whether those differ from the last writer's.
+    pub would_change_keys: bool,
     /// The history that it knows.
     pub lineage: Option<Lineage>,
     /// The last history that it knows to have been written to its URL.
@@ -49,9 +49,7 @@ impl Report {
     /// Returns whether the sender's cluster lacks `member`. A forced cluster keeps the cluster ID,
     /// so it still responds to the members that it has removed.
     pub fn excludes(&self, member: u64) -> bool {
-        self.members
-            .as_ref()
-            .is_some_and(|all| !all.contains(&member))
+        !self.members.contains(&member)
     }
 }
 
@@ -83,21 +81,15 @@ pub struct Status {
 /// leader changes do not interrupt a full copy.
 pub fn elect<'r>(reports: impl IntoIterator<Item = &'r Report>) -> Option<u64> {
     let eligible = reports.into_iter().filter(|report| report.is_eligible);
-    let eligible: Vec<&Report> = eligible.collect();
-    // All candidates must rank alike, or each could leave the writing to another.
-    let compares_keys = eligible.iter().all(|r| r.would_change_keys.is_some());
     let rank = |r: &&Report| {
         (
             !r.is_current,
             r.is_failing,
             !r.is_writer,
-            compares_keys && r.would_change_keys == Some(true),
+            r.would_change_keys,
             !r.is_leader,
             r.member,
         )
     };
-    eligible
-        .into_iter()
-        .min_by_key(rank)
-        .map(|report| report.member)
+    eligible.min_by_key(rank).map(|report| report.member)
 }

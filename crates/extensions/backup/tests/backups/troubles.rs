@@ -144,7 +144,7 @@ fn increments_do_not_hide_a_failed_full_copy_which_is_repeated() {
 }
 
 #[test]
-fn a_member_with_other_keys_takes_over_last_if_all_candidates_compare_keys() {
+fn a_member_with_other_keys_takes_over_last() {
     let report = |member, would_change_keys| Report {
         member,
         would_change_keys,
@@ -152,9 +152,9 @@ fn a_member_with_other_keys_takes_over_last_if_all_candidates_compare_keys() {
         is_leader: member == 1,
         ..Report::default()
     };
-    let leader = report(1, Some(true));
-    assert_eq!(elect([&leader, &report(2, Some(false))]), Some(2));
-    assert_eq!(elect([&leader, &report(2, None)]), Some(1));
+    let leader = report(1, true);
+    assert_eq!(elect([&leader, &report(2, false)]), Some(2));
+    assert_eq!(elect([&leader, &report(2, true)]), Some(1));
     assert_eq!(elect([&leader]), Some(1));
 }
 
