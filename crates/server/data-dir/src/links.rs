@@ -4,6 +4,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use disk::{Fs, Volume};
+
 use crate::paths::{follow_links, resolve};
 use crate::{DataDir, Error};
 
@@ -48,6 +50,23 @@ impl DataDir {
         let mut links = self.links();
         links.retain(|link| link.path == self.root || !link.target.starts_with(&root));
         links
+    }
+
+    /// Returns a volume that is not mounted, if the WAL or the database is missing beneath it. A
+    /// member that started there would look as if it had lost its data.
+    pub fn unmounted_volume(&self, fs: &dyn Fs) -> Option<Volume> {
+        if !self.has_log(fs) {
+            let mut volumes = disk::unmounted_volumes(&self.wal);
+            volumes.extend(disk::unmounted_volumes(&self.db()));
+            return volumes.pop();
+        }
+        if self.has_database(fs) {
+            return None;
+        }
+        // A WAL beneath the same mount point shows that the data is there. etcd 2.x had no database.
+        let beneath_log = disk::unmounted_volumes(&self.wal);
+        let mut volumes = disk::unmounted_volumes(&self.db()).into_iter();
+        volumes.find(|volume| !beneath_log.contains(volume))
     }
 
     /// Fails if a link leads nowhere, as when its volume is not mounted. A linked database needs only

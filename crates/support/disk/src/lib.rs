@@ -6,8 +6,10 @@
 //!
 //! Architecture invariant: this crate knows no file format.
 
+mod access;
 mod ext4;
 mod map;
+mod mounts;
 mod ownership;
 mod real;
 mod recent;
@@ -20,7 +22,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use access::{check_creatable_dir, check_writable_dir, check_writable_file};
 pub use map::{KernelReadAhead, Map};
+pub use mounts::{Volume, unmounted_volumes};
 pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::{RealFs, volume_bytes};
 pub use residency::{if_cached, may_wait};

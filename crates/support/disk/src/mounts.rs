@@ -1,0 +1,212 @@
+//! Volumes that are configured but not mounted.
+//!
+//! The empty mount point of such a volume looks exactly like a new volume. Only `/etc/fstab` and
+//! systemd's mount units show the difference.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Component, Path, PathBuf};
+
+/// The directories with the mount units of the administrator.
+const UNIT_DIRS: [&str; 2] = ["/etc/systemd/system", "/run/systemd/system"];
+/// Maximum number of links in a path, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// A configured volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// The mount point.
+    pub point: PathBuf,
+    /// The file that configures it.
+    pub listed_in: PathBuf,
+    /// Whether it has the option `noauto`.
+    pub is_manual: bool,
+}
+
+/// Says that the volume is not mounted, and what to do.
+impl fmt::Display for Volume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let point = self.point.display();
+        let file = self.listed_in.display();
+        write!(
+            f,
+            "{point} is not mounted; mount it, or remove it from {file}"
+        )
+    }
+}
+
+/// Returns the volumes that should hold `path` but are not mounted. The path need not exist, and may
+/// lead through dangling links. This can block.
+pub fn unmounted_volumes(path: &Path) -> Vec<Volume> {
+    // This comes first, because it triggers an automount.
+    let path = resolve(path);
+    let table = read(Path::new("/proc/self/mountinfo"));
+    let mounted = mount_points(&table);
+    if mounted.is_empty() {
+        return Vec::new();
+    }
+    let innermost = mounted.iter().filter(|point| path.starts_with(point)).max();
+    let fstab = Path::new("/etc/fstab");
+    let mut volumes = listed_volumes(&read(fstab), fstab);
+    volumes.extend(mount_units());
+    // A mounted volume can hang, so its mount point is not resolved.
+    volumes.retain(|volume| !mounted.contains(&volume.point));
+    volumes.retain(|volume| {
+        let point = resolve(&volume.point);
+        point.parent().is_some() && path.starts_with(&point) && Some(&point) > innermost
+    });
+    volumes
+}
+
+/// Returns the text of a file, or an empty one if it cannot be read.
+fn read(path: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
+/// Returns an absolute path without links. Unlike `canonicalize`, this follows dangling ones.
+fn resolve(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    let mut rest = std::path::absolute(path).unwrap_or_default();
+    let mut links = 0;
+    loop {
+        let mut components = rest.components();
+        match components.next() {
+            None => return resolved,
+            Some(Component::ParentDir) => drop(resolved.pop()),
+            Some(Component::CurDir) => {}
+            Some(name) => resolved.push(name),
+        }
+        rest = components.as_path().to_owned();
+        if links < MAX_LINKS
+            && let Ok(target) = resolved.read_link()
+        {
+            links += 1;
+            resolved.pop();
+            rest = target.join(rest);
+        }
+    }
+}
+
+/// Returns the volumes of a table in fstab format.
+fn listed_volumes(table: &str, file: &Path) -> Vec<Volume> {
+    let volumes = table.lines().filter_map(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        let source = fields.next()?;
+        let point = unescape(fields.next()?);
+        let kind = fields.next().unwrap_or_default();
+        let mut options = fields.next().unwrap_or_default().split(',');
+        // A directory that is bound to itself has the same files without that mount.
+        let is_volume = !source.starts_with('#')
+            && point.is_absolute()
+            && point != unescape(source)
+            && !matches!(kind, "swap" | "ignore");
+        is_volume.then(|| Volume {
+            point,
+            listed_in: file.to_owned(),
+            is_manual: options.any(|option| option == "noauto"),
+        })
+    });
+    volumes.collect()
+}
+
+fn mount_units() -> impl Iterator<Item = Volume> {
+    let entries = UNIT_DIRS.into_iter().flat_map(std::fs::read_dir).flatten();
+    let files = entries.flatten().map(|entry| entry.path());
+    let units = files.filter(|file| file.extension().is_some_and(|end| end == "mount"));
+    units.filter_map(|file| {
+        let unit = read(&file);
+        let mut settings = unit.lines().filter_map(|line| line.split_once('='));
+        let (_, point) = settings.rfind(|(key, _)| key.trim() == "Where")?;
+        Some(Volume {
+            point: point.trim().into(),
+            listed_in: file,
+            is_manual: false,
+        })
+    })
+}
+
+/// A line of `/proc/self/mountinfo`.
+struct Mount<'a> {
+    device: &'a str,
+    /// The mounted directory, as a path within its file system.
+    root: PathBuf,
+    point: PathBuf,
+    /// Whether `root` is a Btrfs subvolume.
+    is_subvolume: bool,
+}
+
+impl<'a> Mount<'a> {
+    fn parse(line: &'a str) -> Option<Self> {
+        let mut fields = line.split(' ').skip(2);
+        let device = fields.next()?;
+        let root = fields.next()?;
+        let point = fields.next()?;
+        let mut options = fields.last().unwrap_or_default().split(',');
+        Some(Self {
+            device,
+            root: unescape(root),
+            point: unescape(point),
+            is_subvolume: options.any(|option| option.strip_prefix("subvol=") == Some(root)),
+        })
+    }
+
+    /// Returns whether this only shows again what `outer` has at the same place.
+    fn repeats(&self, outer: &Self) -> bool {
+        let below = self.point.strip_prefix(&outer.point);
+        self.device == outer.device
+            && self.point != outer.point
+            && !self.is_subvolume
+            && below.is_ok_and(|below| outer.root.join(below) == self.root)
+    }
+}
+
+/// Returns the mount points of a table in mountinfo format, without the directories that are bound
+/// to themselves. systemd binds those of `StateDirectory` and `ReadWritePaths` in that way, whether
+/// their volume is mounted or not.
+fn mount_points(table: &str) -> Vec<PathBuf> {
+    let mounts: Vec<Mount<'_>> = table.lines().filter_map(Mount::parse).collect();
+    let is_volume = |mount: &&Mount<'_>| !mounts.iter().any(|outer| mount.repeats(outer));
+    let volumes = mounts.iter().filter(is_volume);
+    volumes.map(|mount| mount.point.clone()).collect()
+}
+
+/// Decodes the octal escapes of both tables, such as `\040` for a space.
+fn unescape(field: &str) -> PathBuf {
+    let mut parts = field.split('\\');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let digits = part.get(..3).unwrap_or_default();
+        match u8::from_str_radix(digits, 8) {
+            Ok(byte) => bytes.extend([byte].into_iter().chain(part[3..].bytes())),
+            Err(_) => bytes.extend([b'\\'].into_iter().chain(part.bytes())),
+        }
+    }
+    OsString::from_vec(bytes).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_is_bound_to_itself_is_no_volume() {
+        let table = "1 0 8:1 / / rw - ext4 /dev/a rw\n\
+                     2 1 8:1 /var/lib/etcd /var/lib/etcd rw - ext4 /dev/a rw\n\
+                     3 1 8:1 /other /bound rw - ext4 /dev/a rw\n\
+                     4 1 8:2 / /a\\040b rw - btrfs /dev/b rw,subvol=/\n\
+                     5 4 8:2 /dir /a\\040b/dir rw - btrfs /dev/b rw,subvol=/\n\
+                     6 4 8:2 /sub /a\\040b/sub rw - btrfs /dev/b rw,subvol=/sub\n";
+        let expected = ["/", "/bound", "/a b", "/a b/sub"].map(PathBuf::from);
+        assert_eq!(mount_points(table), expected);
+    }
+
+    #[test]
+    fn only_entries_with_a_mount_point_are_volumes() {
+        let table = "#a /comment ext4\n\nb none swap sw\nc /c swap sw\n/d /d none bind\ne\n\
+                     f /x\\011y\\134z\\9 ext4 nofail\r\n";
+        let volumes = listed_volumes(table, Path::new("fstab"));
+        let points: Vec<PathBuf> = volumes.into_iter().map(|it| it.point).collect();
+        assert_eq!(points, [PathBuf::from("/x\ty\\z\\9")]);
+    }
+}
