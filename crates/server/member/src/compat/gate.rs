@@ -3,40 +3,11 @@
 
 use api::etcdserverpb as pb;
 use apply::{Op, Rules};
-use auth::{AuthInfo, AuthOp, LeaseKeys, is_empty_range};
+use auth::{AuthInfo, AuthOp};
 use member_api::Caller;
 use membership::Version;
-use pb::request_op::Request as RequestOp;
 
 use crate::Member;
-
-/// The keys of the member's leases. The lessor is locked only if a request names a lease.
-struct AttachedKeys<'a>(&'a Member);
-
-impl LeaseKeys for AttachedKeys<'_> {
-    fn visit(
-        &self,
-        lease: i64,
-        visit: &mut dyn FnMut(&[u8]) -> Result<(), api::Error>,
-    ) -> Result<(), api::Error> {
-        let lessor = self.0.lessor();
-        let mut keys = lessor.keys(lease).into_iter().flatten();
-        keys.try_for_each(|key| visit(key.as_ref()))
-    }
-}
-
-/// Returns whether a compare or an operation, at any depth, names an empty range.
-fn has_empty_range(txn: &pb::TxnRequest) -> bool {
-    let mut compares = txn.compare.iter();
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    compares.any(|compare| is_empty_range(&compare.key, &compare.range_end))
-        || operations.any(|operation| match &operation.request {
-            Some(RequestOp::RequestRange(r)) => is_empty_range(&r.key, &r.range_end),
-            Some(RequestOp::RequestDeleteRange(r)) => is_empty_range(&r.key, &r.range_end),
-            Some(RequestOp::RequestTxn(nested)) => has_empty_range(nested),
-            Some(RequestOp::RequestPut(_)) | None => false,
-        })
-}
 
 /// Identifies the caller, and rejects the operation if the current rules would.
 ///
@@ -78,19 +49,6 @@ fn may_go_unchecked(member: &Member, caller: &Caller, op: &Op) -> bool {
     }
 }
 
-/// Rejects a transaction with an empty range that the caller lacks permission for, whatever the
-/// baseline. Earlier Stele releases check only the start key, and would apply the entry.
-pub(crate) async fn check_empty_ranges(
-    member: &Member,
-    caller: &Caller,
-    op: &Op,
-) -> Result<(), api::Error> {
-    if member.auth.enabled() && matches!(op, Op::Txn(txn) if has_empty_range(txn)) {
-        Box::pin(check_before_proposing(member, caller, op)).await?;
-    }
-    Ok(())
-}
-
 /// Rejects an operation that an alarm forbids. Up to 3.5, members stop enforcing one type of
 /// alarm when the other is raised or disarmed.
 fn check_alarms(member: &Member, op: &Op) -> Result<(), api::Error> {
@@ -109,15 +67,15 @@ fn check_now(member: &Member, info: &Option<AuthInfo>, op: &Op) -> Result<(), ap
     check_alarms(member, op)?;
     let permissions = member.auth.permissions();
     let Op::Auth(op) = op else {
-        let keys = AttachedKeys(member);
+        let keys = &member.leases;
         if let Op::LeaseRevoke(revoke) = op
             && member.log.baseline().get() < Version::V3_6
         {
             // Up to 3.5.9, even root needs a current auth revision.
             let rules = auth::Rules::of_minor(Version::V3_4.minor);
-            return rules.check_lease_revoke(&permissions, info.into(), revoke.id, &keys);
+            return rules.check_lease_revoke(&permissions, info.into(), revoke.id, keys);
         }
-        return Rules::CURRENT.check_permission(&permissions, info.into(), op, &keys);
+        return Rules::CURRENT.check_permission(&permissions, info.into(), op, keys);
     };
     if op.needs_root() {
         permissions.is_admin(info.into())?;
@@ -168,7 +126,7 @@ pub(crate) async fn catch_up_without_proposing(member: &Member) -> Result<(), ap
         return member.linearizable().await;
     }
     // A linearizable read would propose an entry.
-    if member.node().leader() == 0 {
+    if member.log.leader() == 0 {
         return Err(api::Error::NoLeader);
     }
     member

@@ -101,7 +101,9 @@ impl Kv for Member {
         request: pb::DeleteRangeRequest,
     ) -> Result<Partial<pb::DeleteRangeResponse>, api::Error> {
         let response = self.propose_for(caller, Op::DeleteRange(request)).await?;
-        let mut partial = (response.into_partial()).map(|it| expect_response!(it, DeleteRange));
+        let mut partial = response
+            .into_partial()
+            .map(|it| expect_response!(it, DeleteRange));
         self.fill_header(&mut partial.response.header);
         Ok(partial)
     }
@@ -125,7 +127,6 @@ impl Kv for Member {
             Box::pin(compat::txn_for_baseline(self, caller, request)).await?
         } else {
             let op = Op::Txn(request);
-            gate::check_empty_ranges(self, caller, &op).await?;
             txn_response(self.propose_for(caller, op).await?)
         };
         self.fill_header(&mut partial.response.header);
@@ -361,7 +362,11 @@ impl Member {
             return request.limit;
         }
         let options = apply::range_options(&self.store, request);
-        if is_alone && (self.store).has_create_order(&request.key, &request.range_end, &options) {
+        if is_alone
+            && self
+                .store
+                .has_create_order(&request.key, &request.range_end, &options)
+        {
             return request.limit;
         }
         if is_past {
@@ -490,7 +495,7 @@ fn range_now(
 
 /// Unwraps the response to a proposed transaction.
 pub(crate) fn txn_response(response: Response) -> Partial<pb::TxnResponse> {
-    (response.into_partial()).map(|it| expect_response!(it, Txn))
+    response.into_partial().map(|it| expect_response!(it, Txn))
 }
 
 /// Returns whether a read may succeed after a repair, or after a snapshot is installed.

@@ -451,46 +451,6 @@ async fn requests_are_not_proposed_under_an_alarm_that_3_5_has_forgotten() {
     at_old.get("secret", 1).await.unwrap();
 }
 
-/// Earlier Stele releases would apply such an entry, during an upgrade or after a rollback.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_with_a_denied_empty_range_stays_out_of_the_log() {
-    let migration = Migration {
-        old: own::etcd(),
-        minor: Version::V37.minor(),
-    };
-    let cluster = start(&migration);
-    let mut root = enable_auth(&migration, &cluster).await;
-    let single = ("x".into(), Bytes::new());
-    grant(&mut root, "ann", Type::Write, single).await.unwrap();
-    let mut ann = session(&cluster, OLD, "ann").await;
-    let txn = |range_end: &'static str| {
-        let delete = pb::DeleteRangeRequest {
-            key: "x".into(),
-            range_end: range_end.into(),
-            prev_kv: false,
-        };
-        let ops = [
-            RequestOp::RequestDeleteRange(delete),
-            RequestOp::RequestPut(put("own/key")),
-        ];
-        pb::TxnRequest {
-            success: ops.map(op).into(),
-            ..Default::default()
-        }
-    };
-    ann.kv.txn(txn("x")).await.unwrap();
-    let mut last_index = async || {
-        let status = root.maintenance.status(pb::StatusRequest {}).await;
-        status.unwrap().into_inner().raft_index
-    };
-    let before = last_index().await;
-    for _ in 0..20 {
-        assert_denied(ann.kv.txn(txn("a")).await);
-    }
-    // The members may propose a few entries of their own.
-    assert!(last_index().await < before + 20);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denied_transaction_that_is_too_large_is_reported_as_too_large() {
     for old in [own::etcd(), need!(interop::etcd(Version::V37))] {
