@@ -159,7 +159,7 @@ pub struct Config {
     pub force_new_cluster: bool,
     /// `--v2-deprecation` is `write-only-drop-data`.
     pub drop_v2_data: bool,
-    /// `--act-as-release`; empty means the newest.
+    /// `--act-as-release`: a minor release, `auto`, or empty for the newest.
     pub act_as_release: String,
     /// `--prefix-limits-file`; empty means none.
     pub prefix_limits_file: String,
@@ -344,6 +344,11 @@ impl Config {
     /// If there is no such flag.
     pub fn origin(&self, flag: &str) -> Origin {
         self.settings.origin(flag)
+    }
+
+    /// Returns whether `--act-as-release` leaves it to the start to choose the release.
+    pub fn chooses_release(&self) -> bool {
+        self.act_as_release == "auto"
     }
 
     /// `<data-dir>/member`

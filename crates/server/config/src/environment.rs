@@ -26,7 +26,7 @@ pub(crate) fn apply(
 ) -> Result<(), EnvironmentError> {
     let mut variables = variables.to_vec();
     variables.retain(|(name, value)| {
-        let special = name == "ETCD_VERSION";
+        let special = matches!(name.as_str(), "ETCD_VERSION" | "ETCD_CHECK_CONFIG");
         if special {
             records.push(
                 Record::new(Level::Warn, "cannot set special environment variable")

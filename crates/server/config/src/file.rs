@@ -89,7 +89,7 @@ pub(crate) fn apply(
         }
     }
     quote_integer_retention(&mut root);
-    normalize_own_options(&mut root, records)?;
+    normalize_own_options(&mut root)?;
     let removed = find_removed(&root);
     let mut found = find_values(&root);
     found.retain(|(flag, ..)| removed.iter().all(|one| one.option.name != flag.name));
@@ -114,10 +114,7 @@ fn quote_integer_retention(root: &mut Map<String, Json>) {
 }
 
 /// Lets a file give the options that etcd lacks as their flags take them.
-fn normalize_own_options(
-    root: &mut Map<String, Json>,
-    records: &mut Vec<Record>,
-) -> Result<(), FileError> {
+fn normalize_own_options(root: &mut Map<String, Json>) -> Result<(), FileError> {
     for (key, value) in root {
         let flag = table::find(&key.to_ascii_lowercase());
         let Some(flag) = flag.filter(|flag| flag.section == Section::Own) else {
@@ -133,15 +130,7 @@ fn normalize_own_options(
                 None => continue,
             },
             (Kind::Duration, Json::Number(number)) if signed(value) != Some(0) => {
-                // Read as nanoseconds, this one would discard all history. The others have been
-                // released with that meaning.
-                if flag.name == table::AUTO_COMPACT_ON_NOSPACE.name {
-                    let problem = format!("invalid value for {key}: {number} needs a unit");
-                    return Err(FileError::Invalid(problem));
-                }
-                let message = "duration without a unit in the configuration file means nanoseconds";
-                records.push(Record::new(Level::Warn, message).field("key", flag.name));
-                continue;
+                return Err(invalid(format!("{number} needs a unit")));
             }
             (Kind::TextList | Kind::TextSet, Json::String(text)) => text.split(',').collect(),
             (_, Json::Number(release)) if flag.name == table::ACT_AS_RELEASE.name => {
@@ -235,59 +224,35 @@ fn store(found: &Found<'_>, settings: &mut Settings) -> Result<(), FileError> {
 /// `yes` and `on` are booleans, numbers with a leading 0 are octal, and only the first document is
 /// read. Adds a warning to `records` if a later one has content.
 fn parse_yaml(content: &[u8], records: &mut Vec<Record>) -> Result<Json, String> {
-    let content = go_compat::decode_bom(content);
-    let text = std::str::from_utf8(&content).map_err(|error| {
-        let valid = &content[..error.valid_up_to()];
-        let line = valid.split(|byte| *byte == b'\n').count();
-        format!(
+    // The YAML library would replace invalid bytes, and a changed path can name an empty directory.
+    let (text, _, is_invalid) = encoding_rs::UTF_8.decode(content);
+    if is_invalid {
+        let valid = text
+            .chars()
+            .take_while(|c| *c != char::REPLACEMENT_CHARACTER);
+        let line = valid.filter(|c| *c == '\n').count() + 1;
+        return Err(format!(
             "error converting YAML to JSON: yaml: line {line}: the file is neither UTF-8 nor UTF-16 with a byte-order mark"
-        )
-    })?;
-    let (text, ignored) = text.split_at(first_document(text).len());
-    if let Some(offset) = ignored.lines().position(has_content) {
-        let message = "ignored keys after the first document in the configuration file";
-        let line = text.lines().count() + offset + 1;
-        records.push(Record::new(Level::Warn, message).field("line", line));
+        ));
     }
-    if text.trim().is_empty() {
-        return Ok(Json::Null);
-    }
+    let mut content = text.as_bytes();
     let options = serde_saphyr::options! {
         legacy_octal_numbers: true,
         duplicate_keys: serde_saphyr::options::DuplicateKeyPolicy::LastWins,
+        skip_null_documents: false,
     };
-    let parsed = serde_saphyr::from_str_with_options(text, options);
-    parsed.map(|YamlValue(json)| json).map_err(|error| {
+    let mut documents = serde_saphyr::read_with_options(&mut content, options);
+    let first = documents.next().transpose().map_err(|error| {
         let text = error.to_string();
         let line = text.lines().next().unwrap_or_default();
         let line = line.strip_prefix("error: ").unwrap_or(line);
         format!("error converting YAML to JSON: yaml: {line}")
-    })
-}
-
-/// Returns whether a line has more than a document marker, a directive or a comment.
-fn has_content(line: &str) -> bool {
-    let rest = line.trim_start_matches(['-', '.']).trim_start();
-    !rest.is_empty() && !rest.starts_with(['#', '%'])
-}
-
-/// Returns the text before the `---` or `...` line that ends the first document.
-fn first_document(text: &str) -> &str {
-    let mut begun = false;
-    let mut at = 0;
-    for line in text.split_inclusive('\n') {
-        let is_marker = |marker: &str| {
-            line.strip_prefix(marker)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n']))
-        };
-        if begun && (is_marker("---") || is_marker("...")) {
-            return &text[..at];
-        }
-        let content = line.trim_start();
-        begun |= !(content.is_empty() || content.starts_with('#') || line.starts_with('%'));
-        at += line.len();
+    })?;
+    if documents.any(|later| !matches!(later, Ok(YamlValue(Json::Null)))) {
+        let message = "ignored keys after the first document in the configuration file";
+        records.push(Record::new(Level::Warn, message));
     }
-    text
+    Ok(first.map_or(Json::Null, |YamlValue(json)| json))
 }
 
 /// Returns the value at a key path. Keys are case-insensitive.
@@ -525,21 +490,6 @@ mod tests {
             let mut records = Vec::new();
             parse_yaml(text.as_bytes(), &mut records).unwrap();
             assert_eq!(records.len(), warnings, "{text:?}");
-        }
-    }
-
-    #[test]
-    fn warns_about_own_durations_without_a_unit() {
-        for (text, warnings) in [
-            ("backup-retention: 168", 1),
-            ("backup-retention: 168h", 0),
-            ("backup-retention: 0", 0),
-            ("grpc-keepalive-interval: 168", 0),
-        ] {
-            let mut settings = Settings::defaults();
-            let mut records = Vec::new();
-            apply("/c", Ok(text.into()), &mut settings, &mut records).unwrap();
-            assert_eq!(records.len(), warnings, "{text}");
         }
     }
 

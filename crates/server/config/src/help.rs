@@ -13,6 +13,10 @@ Usage:
   etcd [flags]
     Run a member.
 
+  etcd --check-config [flags]
+    Check the flags, the configuration file and the files that they name, and exit. The member may be
+    running.
+
   etcd --version
     Print the version.
 

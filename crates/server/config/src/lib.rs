@@ -23,6 +23,7 @@ mod help;
 mod kind;
 mod outcome;
 mod protection;
+mod release_file;
 mod removed;
 mod secrets;
 mod settings;
@@ -44,7 +45,9 @@ pub use config::{
 pub use flag::{FileKey, Flag, Section};
 pub use gates::{FEATURES, Feature, FeatureGates, GROUPS, IGNORED_GATES, Stage};
 pub use kind::{Kind, Value};
-pub use outcome::{Exit, Input, Outcome, Start, Version, failure_records, parse, parse_embedded};
+pub use outcome::{
+    Exit, Input, Outcome, Start, Version, failure_records, parse, parse_embedded, parse_installed,
+};
 pub use removed::{Fate, RemovedOption, removed_options};
 pub use secrets::loggable_args;
 pub use settings::{Origin, Settings};

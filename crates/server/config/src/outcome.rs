@@ -12,7 +12,7 @@ use crate::removed::{self, Occurrence};
 use crate::validate::{ADVERTISE_MISSING, validate};
 use crate::{
     Config, Origin, Section, Settings, Value, build, command_line, environment, file, help,
-    protection, table,
+    protection, release_file, table,
 };
 
 /// The inputs from the process.
@@ -21,7 +21,7 @@ pub struct Input<'a> {
     pub args: &'a [String],
     /// All environment variables.
     pub variables: &'a [(String, String)],
-    /// Reads the configuration file.
+    /// Reads the configuration file and the release file.
     pub read_file: &'a dyn Fn(&str) -> io::Result<Vec<u8>>,
     /// Version strings for `--version`.
     pub version: Version<'a>,
@@ -56,6 +56,8 @@ pub struct Start {
     pub early: Vec<Record>,
     /// Records to log once the configured outputs are open.
     pub late: Vec<Record>,
+    /// Whether `--check-config` asks for a check in place of the start.
+    pub is_check: bool,
 }
 
 /// The output and exit code when no server is run.
@@ -74,6 +76,15 @@ pub struct Exit {
 /// Parses and validates the command line, the environment and the configuration file. See
 /// `docs/reference/configuration.md` for their precedence.
 pub fn parse(input: &Input<'_>) -> Outcome {
+    parse_with(input, None)
+}
+
+/// Like [`parse`], for the `etcd` binary, which also reads the release file of its host.
+pub fn parse_installed(input: &Input<'_>) -> Outcome {
+    parse_with(input, Some(release_file::path(input.variables)))
+}
+
+fn parse_with(input: &Input<'_>, release_file: Option<&str>) -> Outcome {
     let mut settings = Settings::defaults();
     let options = input.args.get(1..).unwrap_or_default();
     let line = match command_line::parse(options, &mut settings) {
@@ -94,7 +105,8 @@ pub fn parse(input: &Input<'_>) -> Outcome {
         });
     }
     let mut records = Vec::new();
-    match configure(input, line, settings, &mut records) {
+    let is_check = settings.flag(table::CHECK_CONFIG);
+    match configure(input, line, release_file, settings, &mut records) {
         Ok((config, early)) => {
             let mut late = records.split_off(early);
             late.push(running(input.args));
@@ -102,6 +114,7 @@ pub fn parse(input: &Input<'_>) -> Outcome {
                 config,
                 early: records,
                 late,
+                is_check,
             }))
         }
         Err(failure) => Outcome::Exit(failed(input.args, failure, records)),
@@ -123,7 +136,8 @@ pub fn parse_embedded(input: &Input<'_>) -> Result<(Config, Vec<Record>), String
 fn configure_embedded(input: &Input<'_>, records: &mut Vec<Record>) -> Result<Config, Failure> {
     let mut arguments = Settings::defaults();
     let line = command_line::parse(input.args, &mut arguments)?;
-    if line.help || line.positional.is_some() || arguments.flag(table::VERSION) {
+    let is_command = arguments.flag(table::VERSION) || arguments.flag(table::CHECK_CONFIG);
+    if line.help || line.positional.is_some() || is_command {
         return Err("only the options of a server are allowed".to_owned().into());
     }
     let mut settings = Settings::defaults();
@@ -173,6 +187,7 @@ impl From<String> for Failure {
 fn configure(
     input: &Input<'_>,
     line: CommandLine,
+    release_file: Option<&str>,
     mut settings: Settings,
     records: &mut Vec<Record>,
 ) -> Result<(Config, usize), Failure> {
@@ -180,23 +195,28 @@ fn configure(
         return Err(format!("{} is not a valid flag", go_compat::quote(&argument)).into());
     }
     let file = config_file(input, &settings);
-    let mut file_warnings = Vec::new();
+    let mut file_records = Vec::new();
     let occurrences = if let Some(path) = &file {
         let arguments = std::mem::replace(&mut settings, Settings::defaults());
-        let occurrences = apply_file(path, input, &mut settings, &mut file_warnings)?;
+        let occurrences = apply_file(path, input, &mut settings, &mut file_records)?;
         add_own_options(input, arguments, &mut settings, records)?;
-        let displaced = removed::beside_file(&line.removed, input.variables, &settings);
-        file_warnings.extend(displaced.map_err(Failure::Usage)?);
         occurrences
     } else {
         let mut occurrences = apply_environment(input.variables, &mut settings, records)?;
-        occurrences.extend(line.removed);
+        occurrences.extend(line.removed.iter().cloned());
         raise_raft_timeouts(&mut settings, records);
         occurrences
     };
+    if let Some(path) = release_file {
+        file_records.extend(release_file::apply(path, input, &mut settings)?);
+    }
+    if file.is_some() {
+        let displaced = removed::beside_file(&line.removed, input.variables, &settings);
+        file_records.extend(displaced.map_err(Failure::Usage)?);
+    }
     protection::check(&settings)?;
     let early = records.len();
-    records.append(&mut file_warnings);
+    records.append(&mut file_records);
     records
         .extend(removed::resolve(&occurrences, &mut settings, is_valid).map_err(Failure::Usage)?);
     let log = log_config(&settings)?;

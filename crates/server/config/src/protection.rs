@@ -24,7 +24,7 @@ pub(crate) fn check(settings: &Settings) -> Result<(), String> {
             continue;
         }
         let (spelling, remedy) = match settings.origin(name) {
-            Origin::Default => continue,
+            Origin::Default | Origin::ReleaseFile => continue,
             Origin::CommandLine => (format!("--{name}"), "remove the flag"),
             Origin::Environment => (flag.variable(), "unset the variable"),
             Origin::File => (name.to_owned(), "remove the key"),

@@ -24,6 +24,8 @@ pub enum Origin {
     Environment,
     /// The configuration file.
     File,
+    /// The release file, which sets only `--act-as-release`.
+    ReleaseFile,
 }
 
 /// The value of every option, before conversion to a typed configuration.

@@ -43,6 +43,8 @@ flags![
     CONFIG_FILE =
         Flag::new(Section::Hidden, "config-file", Kind::Text, "", "").in_file(FileKey::None),
     VERSION = Flag::new(Section::Hidden, "version", Kind::Bool, "false", "").in_file(FileKey::None),
+    CHECK_CONFIG =
+        Flag::new(Section::Hidden, "check-config", Kind::Bool, "false", "").in_file(FileKey::None),
 ];
 
 macro_rules! ignored {

@@ -32,7 +32,8 @@ fn check_section(
     records: &mut Vec<Record>,
 ) {
     for (key, value) in section {
-        let below: Vec<&[&str]> = (known.iter())
+        let below: Vec<&[&str]> = known
+            .iter()
             .filter_map(|path| path.split_first())
             .filter_map(|(first, rest)| first.eq_ignore_ascii_case(key).then_some(rest))
             .collect();

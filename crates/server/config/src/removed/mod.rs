@@ -116,7 +116,9 @@ impl Occurrence {
         let name = match self.origin {
             Origin::Environment => variable_name(self.option.name),
             Origin::File => self.option.file_path().join("."),
-            Origin::CommandLine | Origin::Default => format!("--{}", self.option.name),
+            Origin::CommandLine | Origin::Default | Origin::ReleaseFile => {
+                format!("--{}", self.option.name)
+            }
         };
         match self.option.value {
             Some(value) => format!("{name}={value}"),

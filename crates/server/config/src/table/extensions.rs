@@ -7,8 +7,8 @@ flags![
         "act-as-release",
         Kind::Text,
         "",
-        "Minor release to act as, from '3.2' to '3.7'. The cluster version stays there, so members can return to that release.\n\
-         Empty means the newest.",
+        "Minor release to act as, from '3.2' to '3.7', or 'auto' for the cluster's. The cluster version stays there, so members can return to that release.\n\
+         The default is the content of /etc/stele/act-as-release, or else the newest.",
     ),
     AUDIT_LOG = extension(
         "audit-log",

@@ -68,7 +68,9 @@ pub fn run_etcd(etcd: &Path, (args, variables): Case<'_>, dir: &Path) -> Observe
         .lines
         .iter()
         .position(|line| line["msg"] == "Running: ");
-    if let Some(end) = end.filter(|_| result.code == 0) {
+    if let Some(end) = end
+        && result.code == 0
+    {
         result.lines.truncate(end + 1);
     }
     result

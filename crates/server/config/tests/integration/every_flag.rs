@@ -52,6 +52,7 @@ const EXCLUDED: &[&str] = &[
     "thread-shortcuts",
     "config-file",
     "version",
+    "check-config",
     "auto-compaction-retention",
     "log-outputs",
 ];

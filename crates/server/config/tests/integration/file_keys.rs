@@ -240,27 +240,17 @@ fn known_and_removed_keys_cause_no_such_warning() {
 }
 
 #[test]
-fn own_durations_take_a_unit_or_nanoseconds() {
+fn own_durations_need_a_unit() {
     for flag in config::flags().filter(|f| f.section == Section::Own && f.kind == Kind::Duration) {
         let name = flag.name;
-        if name == "auto-compact-on-nospace" {
-            continue;
+        let (config, _) = load(&format!("{name}: 30s")).unwrap();
+        assert_eq!(config.origin(name), config::Origin::File);
+        for value in ["1w", "30000000000"] {
+            let error = load(&format!("{name}: {value}")).unwrap_err();
+            assert!(error.contains(name) && error.contains(value), "{error}");
         }
-        let [unit, nanos] =
-            ["30s", "30000000000"].map(|text| load(&format!("{name}: {text}")).unwrap().0);
-        assert_eq!(format!("{unit:?}"), format!("{nanos:?}"));
-        assert_eq!(unit.origin(name), config::Origin::File);
-        let error = load(&format!("{name}: 1w")).unwrap_err();
-        assert!(error.contains(name) && error.contains("1w"), "{error}");
     }
-}
-
-#[test]
-fn the_history_that_nospace_keeps_needs_a_unit() {
-    for (text, is_valid) in [("1h", true), ("0", true), ("1", false)] {
-        let loaded = load(&format!("auto-compact-on-nospace: {text}"));
-        assert_eq!(loaded.is_ok(), is_valid, "{text}");
-    }
+    load("backup-retention: 0").unwrap();
 }
 
 #[test]
