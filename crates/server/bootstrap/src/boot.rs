@@ -122,23 +122,35 @@ impl Bootstrap<'_> {
         grounds.plan(fs, &dirs, grounds.survey.log.clone(), None)?;
         let initialized = dirs.has_log(fs);
         let place = (!initialized).then(|| self.find_place(&dirs, grounds.placement.clone()));
-        let (placement, oldest_release) = place.transpose()?.unzip();
-        let files = Files::inspect(self, grounds, dirs, initialized)?;
+        let place = place.transpose()?;
+        let oldest_release = place.as_ref().map(|place| place.oldest_release);
+        let release = match &place {
+            Some(place) => place.release,
+            None => self.configured_release()?,
+        };
+        let mut files = Files::inspect(self, grounds, dirs, initialized, release)?;
         drop(lock);
+        if initialized && config.chooses_release() {
+            files.release = files.choose_release()?;
+        }
         let database = files.open_database(oldest_release)?;
         tracing::info!("bootstrapping raft");
-        let mut boot = match placement {
-            Some(placement) => files.create_wal(placement, database)?,
+        let mut boot = match place {
+            Some(place) => files.create_wal(place.placement, database)?,
             None => files.restart(database)?,
         };
         boot.oldest_release = oldest_release.unwrap_or(boot.oldest_release);
-        compat::members::tag_log(&mut boot.wal, boot.oldest_release)?;
+        compat::members::tag_log(&mut boot, config)?;
         tracing::info!("bootstrap successfully");
         Ok(boot)
     }
 
-    /// Returns the release that `--act-as-release` selects.
-    pub(super) fn release(&self) -> Result<Version, StartError> {
+    /// Returns the release that `--act-as-release` selects. For `auto`, that is the newest, until
+    /// the start has chosen one.
+    pub(super) fn configured_release(&self) -> Result<Version, StartError> {
+        if self.config.chooses_release() {
+            return Ok(Version::RELEASE);
+        }
         membership::select_release(&self.config.act_as_release).map_err(StartError::Failed)
     }
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use backend::Backend;
+use backend::{Backend, Source};
 use config::Config;
 use data_dir::{LocalState, SnapshotFile};
 use disk::Fs;
@@ -54,6 +54,7 @@ impl<'a> Files<'a> {
         grounds: &'a Grounds,
         dirs: DataDir,
         initialized: bool,
+        release: Version,
     ) -> Result<Self, StartError> {
         let fs = bootstrap.fs.as_ref();
         let had_database = dirs.has_database(fs);
@@ -68,7 +69,7 @@ impl<'a> Files<'a> {
             fs,
             config: bootstrap.config,
             grounds,
-            release: bootstrap.release()?,
+            release,
             memory: MemoryBudget::new(bootstrap.config.memory_budget_bytes),
             snapshotter: Snapshotter::new(Arc::clone(bootstrap.fs), &dirs.snap, observer),
             file: SnapshotFile::read(fs, &dirs, &snapshot),
@@ -132,7 +133,7 @@ impl<'a> Files<'a> {
         }
         tracing::info!("bootstrapping cluster");
         if self.had_database {
-            check_storage_version(&backend, self.release)?;
+            check_storage_version(backend.as_ref(), self.release)?;
         }
         if self.needs_freelist(oldest_release, &backend) {
             close((backend, db))?;
@@ -238,7 +239,8 @@ impl<'a> Files<'a> {
         for marker in Marker::OF_DATABASE {
             self.dirs.remove_marker(self.fs, marker)?;
         }
-        (self.fs.rename(&received, &self.dirs.db()))
+        self.fs
+            .rename(&received, &self.dirs.db())
             .and_then(|()| self.fs.sync_dir(&self.dirs.snap))
             .map_err(|e| panic(e.to_string()))?;
         self.open_backend(false)
@@ -262,8 +264,12 @@ fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<WalSnapshot, StartErro
     Ok(snapshot.unwrap_or_default())
 }
 
-fn check_storage_version(backend: &Backend, release: Version) -> Result<(), StartError> {
-    match membership::detect_storage_version(backend) {
+/// Fails if `release` cannot open the `database`.
+pub(super) fn check_storage_version(
+    database: &dyn Source,
+    release: Version,
+) -> Result<(), StartError> {
+    match membership::detect_storage_version(database) {
         Ok(version) => membership::check_storage_version(version, release).map_err(checks::failed),
         Err(error) => {
             tracing::warn!(

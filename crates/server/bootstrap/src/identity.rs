@@ -136,6 +136,8 @@ fn initial_log(members: &[Member]) -> Start {
 /// Completes a WAL that lacks its first entries, as an interrupted first start of etcd leaves it.
 pub(super) fn write_initial_members(boot: &mut Boot, members: &[Member]) -> Result<(), StartError> {
     boot.start = initial_log(members);
-    let saved = (boot.wal).save(Some(&boot.start.hard_state), &boot.start.entries);
+    let saved = boot
+        .wal
+        .save(Some(&boot.start.hard_state), &boot.start.entries);
     saved.map(drop).map_err(cannot_create_wal)
 }

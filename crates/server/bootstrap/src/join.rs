@@ -7,12 +7,12 @@ use std::time::Duration;
 use config::ClusterState;
 use futures_util::future::join_all;
 use go_compat::Hex;
-use membership::{InitialCluster, Member, Version};
+use membership::{Member, Version};
 use peer_transport::{PeerClient, PeerRuntime};
 use resolve::same_urls;
 
 use super::checks::{database_without_log, failed};
-use super::{Bootstrap, DataDir, Placement, wiped};
+use super::{Bootstrap, DataDir, Placement, configured_cluster_to_join, wiped};
 use crate::StartError;
 
 /// Per-member timeout for probes, which is short because most members may not be up yet.
@@ -22,14 +22,23 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the temporary peer runtime to stop.
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Where and as what a member without a WAL starts.
+pub(super) struct Place {
+    pub placement: Placement,
+    /// The release that the member reports.
+    pub release: Version,
+    /// The oldest release that a member of its cluster may run.
+    pub oldest_release: Version,
+}
+
 impl Bootstrap<'_> {
-    /// Returns the place of a member without a WAL, and the oldest release that a member of its
-    /// cluster may run. A place that `--auto-join` has `agreed` on overrides the flags.
+    /// Returns the place of a member without a WAL. One that `--auto-join` has `agreed` on overrides
+    /// the flags.
     pub(super) fn find_place(
         &self,
         dirs: &DataDir,
         agreed: Option<Placement>,
-    ) -> Result<(Placement, Version), StartError> {
+    ) -> Result<Place, StartError> {
         let (placement, started) = match (agreed, self.config.initial_cluster_state) {
             (Some(placement), _) => (placement, Vec::new()),
             _ if self.config.auto_join => return Err(database_without_log(dirs)),
@@ -40,16 +49,30 @@ impl Bootstrap<'_> {
                 (Placement::Initial(members), started)
             }
         };
-        let own = self.release()?;
+        let release = self.release_for(&placement)?;
         let oldest = match &placement {
             Placement::Initial(_) => self.oldest_peer(started.iter(), false)?,
             Placement::Existing {
                 cluster_id,
                 members,
                 ..
-            } => self.check_can_join(*cluster_id, members)?,
+            } => self.check_can_join(release, *cluster_id, members)?,
         };
-        Ok((placement, oldest.unwrap_or(own).min(own).cluster()))
+        Ok(Place {
+            placement,
+            release,
+            oldest_release: oldest.unwrap_or(release).min(release).cluster(),
+        })
+    }
+
+    /// Returns how long a joining member waits for the versions of a peer. With `--auto-join`, a peer
+    /// has responded a moment ago, and one that hangs must not delay the start.
+    pub(super) fn join_timeout(&self) -> Duration {
+        if self.config.auto_join {
+            self.config.dial_timeout()
+        } else {
+            JOIN_TIMEOUT
+        }
     }
 
     /// Returns this member among the `members` of its place.
@@ -108,14 +131,8 @@ impl Bootstrap<'_> {
     /// Fetches the cluster that the listed members belong to, and adopts its member IDs.
     fn existing_cluster(&self) -> Result<Placement, StartError> {
         let name = &self.config.name;
-        let urls = &self.config.advertise_peer_urls;
-        let listed = InitialCluster::parse(&self.config.initial_cluster).map_err(failed)?;
+        let listed = configured_cluster_to_join(self.config)?;
         let mut same = same_urls();
-        listed.verify_join(name, urls, &mut same).map_err(failed)?;
-        if self.config.discovery.is_used() {
-            let error = "discovery URL should not be set when joining existing initial cluster";
-            return Err(failed(error));
-        }
         let others = listed.other_urls(name);
         let cluster = self
             .query_peers(
@@ -137,21 +154,16 @@ impl Bootstrap<'_> {
         })
     }
 
-    /// Fails unless this member can run beside `members`, which include it. Returns the oldest
-    /// release that one of them may run, if that is known.
+    /// Fails unless this member can run as release `own` beside `members`, which include it. Returns
+    /// the oldest release that one of them may run, if that is known.
     fn check_can_join(
         &self,
+        own: Version,
         cluster_id: u64,
         members: &[Member],
     ) -> Result<Option<Version>, StartError> {
         let name = &self.config.name;
-        let own = self.release()?;
-        // With `--auto-join`, a peer has responded a moment ago, and one that hangs must not delay the start.
-        let timeout = if self.config.auto_join {
-            self.config.dial_timeout()
-        } else {
-            JOIN_TIMEOUT
-        };
+        let timeout = self.join_timeout();
         let (compatible, version) = self.query_peers(|client| {
             check_compatibility(client.for_cluster(cluster_id), name, own, members, timeout)
         })?;

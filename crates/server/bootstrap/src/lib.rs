@@ -19,6 +19,7 @@ mod members;
 mod page_scan;
 mod planning;
 mod reclaim;
+mod release;
 mod restart;
 mod wiped;
 
@@ -26,7 +27,8 @@ pub use boot::{Boot, Bootstrap, Observers, Placement};
 pub use checks::{DATA_DIVERGED, refused};
 pub use data_dir::{DataDir, Gap, Marker, members_of, read_store};
 pub use error::StartError;
-pub use initial_members::configured_initial_members;
+pub use initial_members::{configured_cluster_to_join, configured_initial_members};
 pub use lock::DatabaseLock;
 pub use page_scan::DeferredScan;
 pub use planning::Grounds;
+pub use release::log_release;

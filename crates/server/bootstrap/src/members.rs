@@ -1,9 +1,9 @@
 //! Membership recovery at a restart: checks the database's members against the snapshot and the WAL
 //! (docs/internals/membership.md).
 
-use backend::{Backend, Position};
+use backend::{Backend, Position, Source};
 use data_dir::snapshot_members;
-use membership::{Evidence, MemberLog, Membership, StoredMembers};
+use membership::{Evidence, MemberLog, Membership, Settings, StoredMembers};
 use wal::{LogRecord, Recovered, Scan};
 
 use crate::StartError;
@@ -11,6 +11,17 @@ use crate::files::Files;
 
 /// The fatal log message for a database that has lost voters.
 const LOST_VOTERS: &str = "the membership in the database is corrupt";
+
+/// Loads the membership of a database. etcd panics on an unusable one.
+pub(super) fn load_membership(
+    settings: Settings,
+    database: &dyn Source,
+) -> Result<Membership, StartError> {
+    Membership::load(settings, database).map_err(|error| StartError::Panic {
+        message: error.to_string(),
+        error: String::new(),
+    })
+}
 
 impl Files<'_> {
     /// Returns the membership to start with, after committing any repair atomically. Fails if the

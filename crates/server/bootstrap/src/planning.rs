@@ -94,7 +94,7 @@ impl Grounds {
 impl Files<'_> {
     /// Returns how the member runs with this `log`.
     pub(super) fn plan(&self, log: LogSurvey) -> Result<Run, StartError> {
-        (self.grounds).plan(self.fs, &self.dirs, log, None)
+        self.grounds.plan(self.fs, &self.dirs, log, None)
     }
 
     /// Fails, and changes nothing, unless the member may start although its log ends early.

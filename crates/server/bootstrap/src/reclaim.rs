@@ -140,7 +140,9 @@ fn save_snapshot(boot: &mut Boot, at: backend::Position) -> Result<(), StartErro
             term: at.term,
         },
     };
-    let saved = (boot.wal).save_snapshot_on_full_disk(&snapshot, &boot.snapshotter);
+    let saved = boot
+        .wal
+        .save_snapshot_on_full_disk(&snapshot, &boot.snapshotter);
     saved.map_err(|error| StartError::fatal("failed to save snapshot", error))?;
     tracing::info!("snapshot-index" = at.index, "saved snapshot to disk");
     Ok(())

@@ -17,6 +17,7 @@ use wal::{Recovered, Wal};
 use super::compat::v2_keys::{LastUser, V2Content};
 use super::files::{Database, Files, applied};
 use super::identity::{cluster_id, write_initial_members};
+use super::members::load_membership;
 use super::{Boot, Marker, compat};
 use crate::StartError;
 
@@ -103,12 +104,7 @@ impl Files<'_> {
     /// Loads and repairs the membership, after the checks for data of old releases. Returns whether
     /// the files have v2 keys that the operator has not asked to drop.
     fn load_members(&self, boot: &mut Boot, log: &Recovered) -> Result<bool, StartError> {
-        let stored = Membership::load(boot.membership.settings(), boot.backend.as_ref());
-        // etcd panics on an unusable membership.
-        let stored = stored.map_err(|error| StartError::Panic {
-            message: error.to_string(),
-            error: String::new(),
-        })?;
+        let stored = load_membership(boot.membership.settings(), boot.backend.as_ref())?;
         let has_v2_keys = self.check_v2_content(boot, &stored, log)?;
         boot.oldest_release = self.bootstrap.oldest_release(&boot.backend, &stored, log)?;
         if boot.oldest_release < Version::V3_5 {
@@ -154,7 +150,8 @@ impl Files<'_> {
     ) -> Result<(), StartError> {
         if run.forces {
             let index = applied(&boot.backend);
-            (self.dirs).force_new_cluster(self.fs, &mut boot.wal, log, &boot.membership, index)?;
+            self.dirs
+                .force_new_cluster(self.fs, &mut boot.wal, log, &boot.membership, index)?;
         } else {
             tracing::info!(
                 "cluster-id" = %Hex(boot.cluster_id),
@@ -163,7 +160,8 @@ impl Files<'_> {
                 "restarting local member"
             );
             // Forcing keeps these files: after the loss of the others, one may have the newest data.
-            (self.bootstrap).remove_unrecorded_databases(&self.dirs, self.snapshot.index);
+            self.bootstrap
+                .remove_unrecorded_databases(&self.dirs, self.snapshot.index);
         }
         if self.config.discovery.is_used() {
             tracing::warn!(

@@ -2,27 +2,32 @@
 
 use api::raftpb::Entry;
 use backend::{Backend, Bucket};
-use config::ClusterState;
+use config::{ClusterState, Config};
 use go_compat::Hex;
 use membership::{InitialCluster, Member, Membership, Replay, Version, is_legacy_entry};
 
-use crate::Bootstrap;
-use crate::StartError;
 use crate::checks::failed;
 use crate::join::PROBE_TIMEOUT;
+use crate::{Boot, Bootstrap, StartError};
 
 /// The WAL is tagged while the cluster may have members before this release, the first without a v2
 /// store.
 const FIRST_UNTAGGED: Version = Version::V3_6;
 
-/// Tags the WAL with `oldest`, the oldest release in the cluster, if that release has a v2 store.
-/// etcd ignores the tag and does not write it, so the next start can tell whether etcd has run in
-/// between.
-pub(crate) fn tag_log(wal: &mut wal::Wal, oldest: Version) -> Result<(), StartError> {
-    if oldest >= FIRST_UNTAGGED {
+/// Tags the WAL with the oldest release in the cluster, if that release has a v2 store. etcd ignores
+/// the tag and does not write it, so the next start can tell whether etcd has run in between.
+///
+/// Until the cluster has agreed on a version, the tag instead records the choice of
+/// `--act-as-release=auto`, because the peers may be down at the next start.
+pub(crate) fn tag_log(boot: &mut Boot, config: &Config) -> Result<(), StartError> {
+    let release = if config.chooses_release() && boot.membership.agreed_version().is_none() {
+        boot.release()
+    } else if boot.oldest_release < FIRST_UNTAGGED {
+        boot.oldest_release
+    } else {
         return Ok(());
-    }
-    wal.set_tag(oldest.minor).map_err(failed)
+    };
+    boot.wal.set_tag(release.minor).map_err(failed)
 }
 
 /// Returns the members after `log`, and the lowest cluster version that is still in effect in the
@@ -77,6 +82,11 @@ impl Bootstrap<'_> {
             return Vec::new();
         }
         // The member was stopped while it joined, before it had received the cluster version.
+        self.listed_peers()
+    }
+
+    /// Returns the other members in `--initial-cluster`.
+    pub(crate) fn listed_peers(&self) -> Vec<Member> {
         let listed = InitialCluster::parse(&self.config.initial_cluster).ok();
         let listed = listed.and_then(|cluster| cluster.members("").ok());
         let others = listed.into_iter().flatten();
