@@ -8,7 +8,9 @@ use logging::Format;
 /// error is otherwise a log of JSON lines.
 pub fn explain(error: &str) {
     let mut stderr = std::io::stderr();
-    if let Some(hint) = cli::hint_for(error).filter(|_| stderr.is_terminal()) {
+    if let Some(hint) = cli::hint_for(error)
+        && stderr.is_terminal()
+    {
         logging::flush();
         // A failure to write to standard error cannot be reported.
         let _ = writeln!(stderr, "{hint}");

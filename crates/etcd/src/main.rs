@@ -1,6 +1,7 @@
 //! The `etcd` server binary.
 
 mod allocator;
+mod check;
 mod hints;
 mod server;
 
@@ -73,7 +74,7 @@ fn main() {
         read_file: &|path| std::fs::read(path),
         version: VERSION,
     };
-    let code = match config::parse(&input) {
+    let code = match config::parse_installed(&input) {
         Outcome::Exit(exit) => {
             // Flush first, so that earlier log lines precede the printed output.
             logging::flush();
@@ -83,6 +84,7 @@ fn main() {
             hints::explain_exit(&args, &exit);
             exit.code
         }
+        Outcome::Run(start) if start.is_check => check::run(&start),
         Outcome::Run(start) => serve(*start),
     };
     logging::flush();

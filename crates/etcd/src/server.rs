@@ -90,7 +90,7 @@ async fn shut_down(server: &stele::Server, signal: i32) -> i32 {
 }
 
 /// Logs a fatal error and exits, without running the destructors that would write to the disk.
-fn exit(error: &StartError) -> ! {
+pub fn exit(error: &StartError) -> ! {
     log_fatal(error);
     crate::hints::explain(error.cause());
     logging::flush();

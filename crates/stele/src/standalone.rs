@@ -3,6 +3,7 @@
 use bootstrap::StartError;
 use config::{Config, Version};
 
+pub use crate::running::check_config;
 use crate::supervisor::{Owner, Plan};
 use crate::{Error, Server};
 

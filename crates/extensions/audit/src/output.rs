@@ -17,6 +17,8 @@ use crate::reserve;
 const ATOMIC_PIPE_BYTES: usize = 4096;
 /// Size from which a write to a file ends with its line. A whole batch may never fit on a small volume.
 const FILE_WRITE_BYTES: usize = 64 << 10;
+const STDOUT_NAMES: [&str; 3] = ["-", "stdout", "/dev/stdout"];
+const STDERR_NAMES: [&str; 2] = ["stderr", "/dev/stderr"];
 
 /// An open audit log.
 #[derive(Debug)]
@@ -43,10 +45,10 @@ impl Target {
     fn open(config: &AuditConfig, fs: &dyn Fs) -> io::Result<Self> {
         let path = Path::new(&config.output);
         Ok(match config.output.as_str() {
-            "-" | "stdout" | "/dev/stdout" => {
+            name if STDOUT_NAMES.contains(&name) => {
                 Self::Stream(io::stdout().as_fd().try_clone_to_owned()?.into())
             }
-            "stderr" | "/dev/stderr" => {
+            name if STDERR_NAMES.contains(&name) => {
                 Self::Stream(io::stderr().as_fd().try_clone_to_owned()?.into())
             }
             _ if path.metadata().is_ok_and(|found| !found.is_file()) => {
@@ -74,6 +76,15 @@ impl Target {
 }
 
 impl Output {
+    /// Fails if [`Self::prepare`] lacks the permissions that it needs. Opens and creates nothing.
+    pub fn check(config: &AuditConfig) -> io::Result<()> {
+        let name = config.output.as_str();
+        if STDOUT_NAMES.contains(&name) || STDERR_NAMES.contains(&name) {
+            return Ok(());
+        }
+        disk::check_writable_file(Path::new(name), disk::check_creatable_dir)
+    }
+
     /// Opens the output, but leaves a new file to the [`Writer`](crate::Writer). A member that waits for
     /// a restore must keep its data directory empty. `fs` determines the owner of new files.
     pub fn prepare(

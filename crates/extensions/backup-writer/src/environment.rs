@@ -64,19 +64,29 @@ impl BackupEnvironment {
         }))
     }
 
+    /// Fails if the key files cannot be used. A member with data starts anyway, but writes no backups.
+    pub fn check_keys(&self) -> Result<(), StartError> {
+        let keys = self.settings.keys();
+        keys.map(drop).map_err(|error| failed(unusable(error)))
+    }
+
     /// Fails unless a new cluster may start with these settings. It has no backups to continue, and
     /// no clients that would suffer from an exit. This reads the key files.
     pub fn check_new_cluster(&self) -> Result<(), StartError> {
         let error = match self.settings.keys() {
             Ok(Some(_)) => return Ok(()),
             Ok(None) => UNDECIDED.to_owned(),
-            Err(error) => format!("cannot use --backup-encryption-recipient: {error}"),
+            Err(error) => unusable(error),
         };
         Err(StartError::Fatal {
             message: "not starting a new cluster",
             error,
         })
     }
+}
+
+fn unusable(error: impl std::fmt::Display) -> String {
+    format!("cannot use --backup-encryption-recipient: {error}")
 }
 
 fn failed(error: impl std::fmt::Display) -> StartError {

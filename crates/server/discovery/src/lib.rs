@@ -29,3 +29,5 @@ pub use error::JoinError;
 #[cfg(feature = "join")]
 pub use join::{Registrant, join};
 pub use resolve::{Dns, LookupError, SrvRecord};
+#[cfg(feature = "join")]
+pub use service::check_files;

@@ -31,6 +31,16 @@ pub(crate) async fn connect(config: &DiscoveryConfig) -> Result<Client, JoinErro
     })
 }
 
+/// Loads the TLS files as a discovery would, and contacts no server.
+pub async fn check_files(config: &DiscoveryConfig) -> Result<(), JoinError> {
+    let anonymous = DiscoveryConfig {
+        user: String::new(),
+        password: String::new(),
+        ..config.clone()
+    };
+    connect(&anonymous).await.map(drop)
+}
+
 /// Returns the TLS settings if a certificate, key or CA is given, insecure transport is disabled,
 /// or the first endpoint's scheme requires TLS.
 fn tls(config: &DiscoveryConfig) -> Option<Tls> {

@@ -48,6 +48,7 @@ mod write_gate;
 
 pub use applying::applier::ApplyObserver;
 pub use applying::scheduling::ApplyThread;
+pub use applying::state::token_provider;
 pub use assembly::{Environment, Loaded, StartHub, Started};
 pub use event::Event;
 pub use leadership::LeaderReceiver;

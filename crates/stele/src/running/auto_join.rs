@@ -104,9 +104,9 @@ fn warn_if_open(config: &Config, ports: &Ports) {
 }
 
 /// Warns if the member acts as a release without learners, so that the operator knows before a volume is lost.
-fn warn_if_without_learners(config: &Config) {
+pub(super) fn warn_if_without_learners(config: &Config) {
     let release = membership::select_release(&config.act_as_release);
-    if release.is_ok_and(|release| release < Version::V3_4) {
+    if config.auto_join && release.is_ok_and(|release| release < Version::V3_4) {
         tracing::warn!(
             "act-as-release" = config.act_as_release,
             hint = "until all members act as 3.4 or later, use 'etcdctl member remove' and 'etcdctl member add'",

@@ -3,7 +3,7 @@
 
 use bootstrap::StartError;
 use bootstrap::configured_initial_members;
-use config::Config;
+use config::{ClusterState, Config};
 use discovery::{Dns, Registrant, srv};
 use go_compat::os_error;
 use membership::{InitialCluster, Member};
@@ -59,6 +59,22 @@ pub(super) fn members(
         Some(own) if config.discovery.is_used() => discover(own, config, abort),
         _ => Ok(listed),
     }
+}
+
+/// Fails unless a member without a WAL could ask for its place in a cluster. Only DNS is queried.
+pub(super) fn check(config: &Config) -> Result<(), StartError> {
+    let never = CancellationToken::new();
+    let mut config = config.clone();
+    prepare(&mut config, &never)?;
+    if !config.auto_join && config.initial_cluster_state == ClusterState::Existing {
+        return bootstrap::configured_cluster_to_join(&config).map(drop);
+    }
+    configured_initial_members(&config)?;
+    if config.discovery.is_used() {
+        let checked = block_on(discovery::check_files(&config.discovery), &never);
+        checked.map_err(failed)?.map_err(failed)?;
+    }
+    Ok(())
 }
 
 fn query_dns(config: &Config, abort: &CancellationToken) -> Result<String, String> {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use bootstrap::DataDir;
-use config::Config;
+use config::{Config, Origin};
 use go_compat::Hex;
 use member::Member;
 
@@ -38,6 +38,20 @@ pub(super) fn log_configuration(
     let from = from.map_or_else(String::new, |address| address.to_string());
     let cores = process::cores(0);
     logging::emit(&config.startup_record(&options.version, initialized, &from, cores));
+}
+
+/// Logs a release that the operator has named. The bootstrap logs its choice for `auto`.
+pub(super) fn log_configured_release(config: &Config) {
+    let reason = match config.origin("act-as-release") {
+        Origin::Default => return,
+        Origin::CommandLine => "set by the flag",
+        Origin::Environment => "set by ETCD_ACT_AS_RELEASE",
+        Origin::File => "set in the configuration file",
+        Origin::ReleaseFile => "set in the release file",
+    };
+    if let Ok(release) = membership::select_release(&config.act_as_release) {
+        bootstrap::log_release(release, reason);
+    }
 }
 
 pub(super) fn log_bound(addresses: &Addresses) {

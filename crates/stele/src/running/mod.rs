@@ -9,6 +9,7 @@
 
 mod addresses;
 mod auto_join;
+mod check;
 mod clients;
 mod default_host;
 mod initial_members;
@@ -29,6 +30,7 @@ mod telemetry;
 
 pub use addresses::Addresses;
 pub use auto_join::Removal;
+pub use check::check_config;
 pub use default_host::advertise_default_host;
 pub use options::Options;
 pub use server::RunningServer;

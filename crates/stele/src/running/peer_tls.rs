@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use config::Config;
-use member::Member;
+use membership::Member;
 use peer_transport::{Accepted, Acceptor, BoxFuture, BoxIo, Dialer, PeerUrl, PlainDialer};
 use tls::{ClientOptions, ClientTls, ConnAddrs, Protocol, ServerTls, TlsFiles};
 
@@ -19,10 +19,11 @@ pub(super) fn expected_domain(config: &Config) -> Option<String> {
 }
 
 /// Warns if another Stele member would reject this member's peer certificate. Old etcd members may
-/// accept it, so the member can look healthy until the last of them is replaced.
-pub(super) fn warn_if_rejected(files: &TlsFiles, config: &Config, member: &Member) {
+/// accept it, so the member can look healthy until the last of them is replaced. `own` is its entry
+/// in the member list.
+pub(super) fn warn_if_rejected(files: &TlsFiles, config: &Config, own: Option<Member>) {
     // Peers dial the URLs of the member list, which the flag need not match after the first start.
-    let listed = member.membership().local().map(|own| own.peer_urls.clone());
+    let listed = own.map(|own| own.peer_urls);
     let urls = listed.unwrap_or_else(|| url_strings(&config.advertise_peer_urls));
     let hosts: Vec<String> = urls
         .iter()

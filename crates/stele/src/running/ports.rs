@@ -10,14 +10,14 @@ use config::{Config, TlsConfig};
 use disk::Fs;
 use go_compat::Url;
 use metrics::TlsMetrics;
-use net::{Listener, Port, Security, SocketFile, Tls, address, bind};
+use net::{Listener, Port, Security, SocketFile, Tls, address};
 use peer_transport::Dialer;
 use tls::{AutoTls, ClientOptions, Protocol, ServerOptions, ServerTls, TlsFiles};
 
 use super::addresses::url_strings;
 use super::peer_tls::{TlsAcceptor, expected_domain, tls_dialer};
 
-fn files(config: &TlsConfig) -> TlsFiles {
+pub(super) fn files(config: &TlsConfig) -> TlsFiles {
     TlsFiles {
         cert: config.cert_file.clone(),
         key: config.key_file.clone(),
@@ -113,12 +113,28 @@ pub(super) fn open(
             "configuring socket options"
         );
     }
+    open_with(fs, config, local_address, dirs, metrics, &mut net::bind)
+}
+
+/// Binds the listen address of a URL, like [`net::bind`].
+pub(super) type Bind<'a> = &'a mut dyn FnMut(&Url, &str, bool) -> Result<Listener, String>;
+
+/// Like [`open`], but takes its sockets from `bind`.
+pub(super) fn open_with<'a>(
+    fs: &'a dyn Fs,
+    config: &'a Config,
+    local_address: Option<IpAddr>,
+    dirs: &'a DataDir,
+    metrics: &'a TlsMetrics,
+    bind: Bind<'a>,
+) -> Result<Ports, StartError> {
     let mut opener = PortOpener {
         fs,
         config,
         local_address,
         dirs,
         metrics,
+        bind,
         watched: Vec::new(),
         chosen: Vec::new(),
         protocol: Protocol::default(),
@@ -150,6 +166,7 @@ struct PortOpener<'a> {
     local_address: Option<IpAddr>,
     dirs: &'a DataDir,
     metrics: &'a TlsMetrics,
+    bind: Bind<'a>,
     watched: Vec<ServerTls>,
     chosen: Vec<u16>,
     protocol: Protocol,
@@ -283,7 +300,9 @@ impl PortOpener<'_> {
         }
         let mut tls = None;
         if urls.iter().any(|(url, _)| url.is_tls()) {
-            let serves_http = (urls.iter()).any(|(url, to)| url.is_tls() && *to != Traffic::Grpc);
+            let serves_http = urls
+                .iter()
+                .any(|(url, to)| url.is_tls() && *to != Traffic::Grpc);
             // etcd detects these errors only when it starts serving the port, after the member has
             // joined its cluster.
             let server = self
@@ -364,7 +383,7 @@ impl PortOpener<'_> {
     fn bind(&mut self, url: &Url, address: &str) -> Result<Listener, String> {
         // With SO_REUSEPORT, the kernel may choose a port that another server is listening on.
         let reuse_port = self.config.socket_reuse_port && !url.has_port_zero();
-        let listener = bind(url, address, reuse_port)?;
+        let listener = (self.bind)(url, address, reuse_port)?;
         if let Listener::Tcp(socket) = &listener
             && url.has_port_zero()
         {

@@ -15,7 +15,7 @@ use peer_transport::Dialer;
 use tokio_util::sync::CancellationToken;
 
 use super::local_address::local_address;
-use super::log::{log_configuration, log_kind};
+use super::log::{log_configuration, log_configured_release, log_kind};
 use super::ports::{self, Ports};
 use super::ready_file::ReadyFile;
 use super::stand_in::StandIn;
@@ -23,7 +23,7 @@ use super::{Options, initial_members, port_zero, seed, telemetry};
 
 /// A server whose ports and data directory are open.
 pub(super) struct Prepared {
-    /// The configuration, with the bound ports in place of port 0.
+    /// The configuration, with the bound ports in place of port 0, and the release in place of `auto`.
     pub config: Config,
     pub ports: Ports,
     pub boot: Boot,
@@ -91,6 +91,7 @@ impl Prepared {
         let initialized = wal::exists(fs.as_ref(), &dirs.wal);
         let mut config = port_zero::resolve(&configured, &ports.chosen);
         log_configuration(&config, options, initialized, local_address);
+        log_configured_release(&config);
 
         // The IDs derive from the URLs as configured, with port 0, so that a restart can complete
         // an interrupted bootstrap. The member writes the bound ports to its record later.
@@ -103,6 +104,10 @@ impl Prepared {
             abort,
         };
         let boot = bootstrap.run(&fs, &ports.dialer, &observer)?;
+        if config.chooses_release() {
+            config.act_as_release = boot.release().short();
+            super::auto_join::warn_if_without_learners(&config);
+        }
         let record = arrival.map(|arrival| arrival.confirm(&boot)).transpose()?;
         port_zero::keep_shared_peer_urls(&mut config, &configured, &boot);
         // Only now is it certain that the file is not that of a running member.
@@ -128,11 +133,13 @@ pub(super) fn failed(error: impl std::fmt::Display) -> StartError {
 
 /// Runs the configuration checks that are not part of flag parsing. Returns the source address for
 /// peer connections, if one is required.
-fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
-    membership::select_release(&config.act_as_release).map_err(|error| StartError::Fatal {
-        message: "invalid --act-as-release",
-        error,
-    })?;
+pub(super) fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
+    if !config.chooses_release() {
+        membership::select_release(&config.act_as_release).map_err(|error| StartError::Fatal {
+            message: "invalid --act-as-release",
+            error,
+        })?;
+    }
     config.auto_compaction().map_err(failed)?;
     let address = local_address(config);
     if config.data_dir_is_default {
@@ -142,6 +149,18 @@ fn check(config: &Config) -> Result<Option<IpAddr>, StartError> {
         );
     }
     Ok(address)
+}
+
+/// Fails if the member would start without its data, beneath a volume that is not mounted.
+pub(super) fn require_volumes(config: &Config) -> Result<(), StartError> {
+    let dirs = DataDir::new(&config.data_dir, config.wal_dir.as_deref());
+    match dirs.unmounted_volume(&disk::RealFs) {
+        Some(volume) => Err(StartError::Fatal {
+            message: "the volume of the member's data is missing",
+            error: volume.to_string(),
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Returns whether the flags alone make a member without data form a new cluster.

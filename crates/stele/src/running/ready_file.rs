@@ -33,6 +33,16 @@ impl ReadyFile {
         })
     }
 
+    /// Fails if the file of `flag` could not be written. Changes nothing.
+    pub fn check(flag: &str) -> Result<(), StartError> {
+        if matches!(flag, "" | "-") {
+            return Ok(());
+        }
+        let path = Path::new(flag);
+        let checked = exists(path).and_then(|_| disk::check_writable_dir(&disk::parent(path)));
+        checked.map_err(|error| failed(flag, &error))
+    }
+
     /// Writes the report as one line of JSON.
     pub fn write(
         &mut self,
@@ -85,13 +95,21 @@ impl Drop for ReadyFile {
 }
 
 fn remove_stale(path: &Path) -> io::Result<()> {
+    if exists(path)? {
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the file of an earlier run exists. Fails if something else does.
+fn exists(path: &Path) -> io::Result<bool> {
     match fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_file() => fs::remove_file(path),
+        Ok(metadata) if metadata.is_file() => Ok(true),
         // The rename would replace a device, a pipe or a link such as `/dev/stdout`.
         Ok(_) => Err(io::Error::other(
             "not a regular file; use '-' for standard output",
         )),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
 }

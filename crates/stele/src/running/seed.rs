@@ -37,6 +37,21 @@ pub(super) fn check(reading: &Reading) {
     }
 }
 
+/// Like [`require`], but asks no peer, and waits only until a start would repeat its warning.
+pub(super) fn require_now(reading: &Reading) -> Result<(), StartError> {
+    match reading.wait(WAIT * WAITS_PER_WARNING) {
+        Some(validity) => validity.map_err(invalid),
+        None => Err(invalid("it or a password file could not be read in time")),
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> StartError {
+    StartError::Fatal {
+        message: INVALID,
+        error: error.to_string(),
+    }
+}
+
 /// Returns whether another initial member reports a member that has served clients.
 fn is_cluster_running(config: &Config, dialer: &Arc<dyn Dialer>) -> Result<bool, StartError> {
     // With discovery, the members are not known yet.
@@ -65,10 +80,7 @@ pub(super) fn require(
     let mut waits = 0;
     while !abort.is_cancelled() {
         if let Some(validity) = reading.wait(WAIT) {
-            return validity.map_err(|error| StartError::Fatal {
-                message: INVALID,
-                error: error.to_string(),
-            });
+            return validity.map_err(invalid);
         }
         if waits == 0 {
             initial_auth::log_unread();

@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 use audit::AuditLog;
 use auto_join::AutoJoin;
 use bootstrap::{Boot, StartError};
-use config::Config;
+use config::{AuditConfig, Config};
 use frontend::MetricsHandler;
 use frontend::http::Endpoints;
 use member::os::{Inputs, ThreadedMember};
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::clients::{Clients, Shared, connection_options};
 use super::log::{log_addresses, log_bound, log_open_overview, log_shutdown, log_tls};
 use super::ports::{MetricsPort, PeerPort};
-use super::prepare::{Prepared, failed};
+use super::prepare::{Prepared, failed, require_volumes};
 use super::ready_file::ReadyFile;
 use super::reload::Reloader;
 use super::telemetry::{self, Tracing};
@@ -60,7 +60,8 @@ impl RunningServer {
         events: &Sender<Event>,
         abort: &CancellationToken,
     ) -> Result<Self, StartError> {
-        // First, so that a wrong path fails before a new member is bootstrapped.
+        require_volumes(&configured)?;
+        // Early, so that a wrong path fails before a new member is bootstrapped.
         let audit_output = open_audit_log(&configured)?;
         let Prepared {
             config,
@@ -87,7 +88,8 @@ impl RunningServer {
             .transpose()
             .map_err(failed)?;
         drop(stand_in);
-        peer_tls::warn_if_rejected(&ports.peer_files, &config, &threaded.member);
+        let own = threaded.member.membership().local().cloned();
+        peer_tls::warn_if_rejected(&ports.peer_files, &config, own);
 
         let serving = CancellationToken::new();
         let cores = process::cores(config.max_cores);
@@ -259,11 +261,13 @@ fn open_audit_log(config: &Config) -> Result<Option<audit::Output>, StartError> 
     let mut data_dirs = vec![config.data_dir.clone()];
     data_dirs.extend(config.wal_dir.clone());
     let output = audit::Output::prepare(log, fs, data_dirs);
-    output.map(Some).map_err(|error| {
-        let path = &log.output;
-        let cause = go_compat::os_error(&error);
-        failed(format!("cannot open --audit-log {path}: {cause}"))
-    })
+    output.map(Some).map_err(|error| audit_failed(log, &error))
+}
+
+pub(super) fn audit_failed(log: &AuditConfig, error: &io::Error) -> StartError {
+    let path = &log.output;
+    let cause = go_compat::os_error(error);
+    failed(format!("cannot open --audit-log {path}: {cause}"))
 }
 
 /// What the extensions offer to clients and to the server.

@@ -37,6 +37,7 @@ pub use global::{
 };
 pub use go_compat::GoDuration;
 pub use level::Level;
+pub use output::check_outputs;
 pub use record::Record;
 pub use redact::{REDACTED, redact_login, redact_variable};
 pub use rotate::RotatingFile;

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use crate::journal::Journal;
 use crate::queue::{self, Line, Queue};
 use crate::rotate::RotatingFile;
-use crate::{Error, Format, Level, Record, Target, format};
+use crate::{Config, Error, Format, Level, Record, Target, format};
 
 /// An open log target. Each line is one `write(2)`, so lines from different processes do not
 /// interleave.
@@ -84,6 +84,25 @@ impl Output {
     pub(crate) fn flush(&self, deadline: Instant) {
         self.queue.flush(deadline);
     }
+}
+
+/// Fails if an output of `config` cannot be opened. Creates and writes nothing.
+pub fn check_outputs(config: &Config) -> Result<(), Error> {
+    for target in &config.targets {
+        match target {
+            Target::Stderr | Target::Stdout => {}
+            Target::Journal => drop(Journal::connect()?),
+            Target::File(path) => {
+                let checked = disk::check_writable_file(path, disk::check_writable_dir);
+                checked.map_err(|e| open_error(path, &e))?;
+            }
+            Target::Rotating(path, _) => {
+                let checked = disk::check_writable_file(path, disk::check_creatable_dir);
+                checked.map_err(|e| open_error(path, &e))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 impl queue::Write for Writer {

@@ -173,7 +173,8 @@ fn log_quota(configured: i64, quota: Quota) {
     }
 }
 
-fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
+/// Reads the keys of `--auth-token`, and returns the provider of its tokens.
+pub fn token_provider(config: &Config) -> Result<TokenProvider, StartError> {
     let tokens = TokenConfig::parse(&config.auth_token, config.auth_token_ttl).map_err(failed)?;
     TokenProvider::new(tokens, |path| std::fs::read(path)).map_err(failed)
 }
