@@ -138,6 +138,17 @@ fn tls(call: &Invocation) -> Result<Option<Tls>, Failure> {
     Ok(use_tls.then_some(tls))
 }
 
+tokio::task_local! {
+    /// Set while the task runs [`without_warnings`].
+    static QUIET: ();
+}
+
+/// Runs a call that etcd's client does not make. Only `--debug` logs its failures, so that the
+/// command's output stays that of etcd.
+pub async fn without_warnings<T>(call: impl Future<Output = T>) -> T {
+    QUIET.scope((), call).await
+}
+
 /// Logs client events to standard error, as etcd's client does.
 #[derive(Debug)]
 pub struct Log {
@@ -210,7 +221,8 @@ impl Log {
 impl Observer for Log {
     fn observe(&self, event: &Event<'_>) {
         self.symptoms.observe(event);
-        if self.is_repetition(event) {
+        let is_quiet = QUIET.try_with(|()| !self.is_verbose).unwrap_or(false);
+        if is_quiet || self.is_repetition(event) {
             return;
         }
         let record = match event {

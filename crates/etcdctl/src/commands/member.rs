@@ -9,6 +9,7 @@ use go_compat::quote;
 
 use super::arguments::exactly;
 use super::get::serializable;
+use super::member_argument::MemberArgument;
 use crate::print::{Format, MemberChanged};
 use crate::{Ctl, online};
 
@@ -35,10 +36,13 @@ pub(super) fn command() -> Command {
             .run(online(add)),
     )
     .command(
-        Command::new("remove <memberID>", "Takes a member out of the cluster permanently").run(online(remove)),
+        Command::new("remove <memberID>", "Takes a member out of the cluster permanently")
+            .long("Takes a member, given by its ID or name, out of the cluster permanently.")
+            .run(online(remove)),
     )
     .command(
         Command::new("update <memberID> [options]", "Changes the peer URLs of a member")
+            .long("Changes the peer URLs of a member, given by its ID or name.")
             .flag(&PEER_URLS)
             .run(online(update)),
     )
@@ -57,7 +61,7 @@ pub(super) fn command() -> Command {
             "promote <memberID>",
             "Turns a learner into a voting member",
         )
-        .long("Promotes a learner to a voting member. The learner must have caught up with the leader.")
+        .long("Promotes a learner, given by its ID or name, to a voting member. The learner must have caught up with the leader.")
         .run(online(promote)),
     )
 }
@@ -112,8 +116,9 @@ fn startup_env(name: &str, urls: &str, response: &MemberAddResponse) -> String {
 }
 
 async fn remove(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let id = member_id(ctl)?;
+    let member = member_argument(ctl).await?;
     let client = ctl.client_with_deadline().await?;
+    let id = member.id(ctl, &client).await?;
     let response = client.member_remove(MemberRemoveRequest { id }).await;
     ctl.print(&MemberChanged::removed(
         id,
@@ -122,10 +127,11 @@ async fn remove(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 async fn update(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let id = member_id(ctl)?;
+    let member = member_argument(ctl).await?;
     let urls = peer_urls(ctl)?;
     let client = ctl.client_with_deadline().await?;
     let peer_urls = validated_urls(&urls)?;
+    let id = member.id(ctl, &client).await?;
     let response = client
         .member_update(MemberUpdateRequest { id, peer_urls })
         .await;
@@ -136,8 +142,9 @@ async fn update(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 async fn promote(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let id = member_id(ctl)?;
+    let member = member_argument(ctl).await?;
     let client = ctl.client_with_deadline().await?;
+    let id = member.id(ctl, &client).await?;
     let response = client.member_promote(MemberPromoteRequest { id }).await;
     ctl.print(&MemberChanged::promoted(
         id,
@@ -152,11 +159,11 @@ async fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.print(&response.map_err(Failure::error)?)
 }
 
-fn member_id(ctl: &Ctl<'_>) -> Result<u64, Failure> {
-    let [id] = exactly(ctl, "member ID is not provided")?;
-    go_compat::parse_uint(&id, 16, 64).map_err(|error| {
-        Failure::arguments(format!("bad member ID arg ({error}), expecting ID in Hex"))
-    })
+async fn member_argument(ctl: &mut Ctl<'_>) -> Result<MemberArgument, Failure> {
+    let [text] = exactly(ctl, "member ID is not provided")?;
+    let invalid =
+        |error| Failure::arguments(format!("bad member ID arg ({error}), expecting ID in Hex"));
+    MemberArgument::parse(ctl, text, invalid).await
 }
 
 fn peer_urls(ctl: &Ctl<'_>) -> Result<String, Failure> {

@@ -7,6 +7,7 @@ use cli::{Command, Failure};
 use client::{Client, Error};
 
 use super::arguments::exactly;
+use super::member_argument::MemberArgument;
 use super::targets::client_of;
 use crate::print::LeaderMoved;
 use crate::{Ctl, online};
@@ -16,19 +17,24 @@ pub(super) fn command() -> Command {
         "move-leader <transferee-member-id>",
         "Makes the given member the leader; the endpoints must include the current leader",
     )
+    .long(
+        "Makes a member, given by its ID or name, the leader. The endpoints must include the \
+         current leader.",
+    )
     .run(online(move_leader))
 }
 
 /// Finds the leader among the endpoints and sends it the request, which only the leader accepts.
 async fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let [target] = exactly(ctl, "move-leader command needs 1 argument")?;
-    let to = go_compat::parse_uint(&target, 16, 64).map_err(Failure::arguments)?;
+    let target = MemberArgument::parse(ctl, target, Failure::arguments).await?;
     let endpoints = ctl.client().await?.endpoints();
     let mut failure = None;
     for endpoint in &endpoints {
         let client = client_of(ctl, endpoint, &endpoints).await?;
         match async { leader(client?).await }.await {
             Ok(Some((client, from))) => {
+                let to = target.id(ctl, &client).await?;
                 let request = MoveLeaderRequest { target_id: to };
                 let response = client.move_leader(request).await.map_err(Failure::error)?;
                 return ctl.print(&LeaderMoved { from, to, response });

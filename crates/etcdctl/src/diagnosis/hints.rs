@@ -59,18 +59,17 @@ const CLOSED_PLAIN: &str = "does not respond in gRPC. That is normal while a mem
                             https:// in --endpoints and pass --cacert. Also check that this is its \
                             client port, not its peer port.";
 
-const MEMBER_ID: &str = "Hint: this command takes a member's ID, not its name. The ID is the first \
-                         column of `etcdctl member list`.";
+const MEMBER_ID: &str = "Hint: this command takes a member's ID or name, as `etcdctl member list` \
+                         shows them. A member has no name until it has started.";
 
-/// Fragments of a command's error, each with its hint. A name such as `db1` is also a valid ID.
+/// Fragments of a command's error, each with its hint.
 const ARGUMENT_HINTS: [(&str, &str); 5] = [
     ("bad member ID", MEMBER_ID),
     ("strconv.ParseUint", MEMBER_ID),
     ("member not found", MEMBER_ID),
     (
         "bad leader transferee",
-        "Hint: this command takes the ID of a voter, not its name. The ID is the first column of \
-         `etcdctl member list`.",
+        "Hint: this command takes a voter's ID or name, as `etcdctl member list` shows them.",
     ),
     (
         "bad lease ID",

@@ -285,7 +285,7 @@ fn ordinary_mistakes_get_a_hint_on_a_terminal_only() {
     let etcdutl = own::etcdutl();
     let etcd = own::etcd();
     let free = closed.number();
-    let id = "not its name";
+    let id = "ID or name";
     let url = "a URL needs a scheme";
     let taken = format!(
         "--listen-peer-urls=http://127.0.0.1:{free} --listen-client-urls=http://{open} --advertise-client-urls=http://{open}"
@@ -309,9 +309,9 @@ fn ordinary_mistakes_get_a_hint_on_a_terminal_only() {
             get(format!("https://{tls} --cacert={ca_file}")),
             "with --cert and --key",
         ),
-        (&etcdctl, ctl("member remove m1"), id),
+        (&etcdctl, ctl("member remove nobody"), id),
         (&etcdctl, ctl("member promote db1"), id),
-        (&etcdctl, ctl("move-leader m1"), id),
+        (&etcdctl, ctl("move-leader nobody"), id),
         (&etcdctl, ctl("lease revoke mine"), "lease list"),
         (&etcdctl, ctl("member add m2 --peer-urls=127.0.0.1:1"), url),
         (
