@@ -12,7 +12,14 @@ use super::targets::{client_of, is_unsupported};
 use crate::print::{Format, PrefixUsage};
 use crate::{Ctl, online};
 
-const LIMIT: Flag<u64> = Flag::uint("limit", 1000, "maximum number of children; 0 means all");
+const LIMIT: Flag<u64> = Flag::uint(
+    "limit",
+    1000,
+    "maximum number of children of each prefix; 0 means all",
+);
+const DEPTH: Flag<u32> = Flag::uint32("depth", 1, "number of levels to show, at most 100");
+/// Maximum number of levels. They are fetched and printed recursively.
+const MAX_DEPTH: u32 = 100;
 const SORT_BY: Flag<String> = Flag::text(
     "sort-by",
     "name",
@@ -23,6 +30,14 @@ const SORT_BY: Flag<String> = Flag::text(
 /// The measure by which children are ordered, largest first.
 type Measure = fn(&Usage) -> u64;
 
+/// Which children of each prefix are shown.
+#[derive(Clone, Copy)]
+struct Selection {
+    /// Without a measure, children are in the order of their names.
+    measure: Option<Measure>,
+    limit: usize,
+}
+
 pub(super) fn command() -> Command {
     Command::new(
         "du [options] [prefix]",
@@ -30,10 +45,12 @@ pub(super) fn command() -> Command {
     )
     .long(
         "Prints the number of keys and their bytes for each child of a prefix, and the same for \
-         the old versions that a compaction would delete. A child ends at the next slash. Needs \
+         the old versions that a compaction would delete. A child ends at the next slash. With \
+         --depth, each child is followed by its own children, which its figures include. Needs \
          a Stele member and, with authentication, the root role. If the member has \
          --prefix-limits-file, the use of the limits that concern the prefix follows.",
     )
+    .flag(&DEPTH)
     .flag(&LIMIT)
     .flag(&SORT_BY)
     .run(online(du))
@@ -64,12 +81,18 @@ async fn du(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         0 => usize::MAX,
         limit => limit.try_into().unwrap_or(usize::MAX),
     };
+    let depth = ctl.flag(&DEPTH);
+    if !(1..=MAX_DEPTH).contains(&depth) {
+        let message = format!("--depth must be between 1 and {MAX_DEPTH}");
+        return Err(Failure::arguments(message));
+    }
+    let selection = Selection { measure, limit };
     // All members store the same keys, so the first one that responds will do.
     let all = ctl.config().await?.endpoints;
     let mut failure = None;
     for endpoint in &all {
         let client = client_of(ctl, endpoint, &all).await?;
-        match async { list(&client?, &prefix, measure, limit).await }.await {
+        match async { tree(&client?, &prefix, Bytes::new(), selection, depth).await }.await {
             Ok(usage) => return print(ctl, &usage),
             Err(error) if is_unsupported(&error) => {}
             Err(error) => failure = Some(Failure::error(error)),
@@ -80,17 +103,37 @@ async fn du(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     }))
 }
 
-/// Fetches pages until the first `limit` children in the requested order are known.
+/// Fetches `depth` levels below `prefix`, starting at the key `from`.
+async fn tree(
+    client: &Client,
+    prefix: &Bytes,
+    from: Bytes,
+    selection: Selection,
+    depth: u32,
+) -> Result<PrefixUsage, Error> {
+    let mut usage = list(client, prefix, from, selection).await?;
+    for (child, below) in &mut usage.level.children {
+        if child.is_prefix && depth > 1 {
+            // With a start key, the member does not work out the prefix limits again.
+            let from = child.name.clone();
+            let subtree = Box::pin(tree(client, &child.name, from, selection, depth - 1));
+            *below = Some(subtree.await?.level);
+        }
+    }
+    Ok(usage)
+}
+
+/// Fetches pages until the selected children of one prefix are known.
 async fn list(
     client: &Client,
     prefix: &Bytes,
-    measure: Option<Measure>,
-    limit: usize,
+    mut from: Bytes,
+    Selection { measure, limit }: Selection,
 ) -> Result<PrefixUsage, Error> {
     let mut usage = PrefixUsage::default();
-    let mut from = Bytes::new();
     loop {
-        let wanted = measure.map_or(limit - usage.children.len(), |_| usize::MAX);
+        let children = &mut usage.level.children;
+        let wanted = measure.map_or(limit - children.len(), |_| usize::MAX);
         let request = UsageRequest {
             prefix: prefix.clone(),
             from,
@@ -99,15 +142,15 @@ async fn list(
         let page = client.usage(request).await?;
         usage.revision = page.header.map_or(0, |header| header.revision);
         usage.total = page.total.unwrap_or_default();
-        usage.children.extend(page.children);
         usage.limits.extend(page.limits);
+        children.extend(page.children.into_iter().map(|child| (child, None)));
         if let Some(measure) = measure {
-            usage.children.sort_by_key(|child| Reverse(measure(child)));
+            children.sort_by_key(|(child, _)| Reverse(measure(child)));
         }
-        usage.more |= usage.children.len() > limit;
-        usage.children.truncate(limit);
-        if page.next.is_empty() || measure.is_none() && usage.children.len() == limit {
-            usage.more |= !page.next.is_empty();
+        usage.level.more |= children.len() > limit;
+        children.truncate(limit);
+        if page.next.is_empty() || measure.is_none() && children.len() == limit {
+            usage.level.more |= !page.next.is_empty();
             return Ok(usage);
         }
         from = page.next;
@@ -122,11 +165,11 @@ fn print(ctl: &mut Ctl<'_>, usage: &PrefixUsage) -> Result<(), Failure> {
             "A limit has too many children to compare them all, so others may be fuller."
         )?;
     }
-    if usage.more && ctl.style().format != Format::Json {
-        let count = usage.children.len();
+    if usage.level.omits_children() && ctl.style().format != Format::Json {
+        let count = ctl.flag(&LIMIT);
         writeln!(
             ctl.call.err,
-            "Only {count} children are shown; --limit 0 shows all."
+            "Only {count} children of a prefix are shown; --limit 0 shows all."
         )?;
     }
     Ok(())

@@ -25,21 +25,44 @@ pub struct PrefixUsage {
     pub revision: i64,
     /// The sums over the whole prefix.
     pub total: Usage,
-    /// The listed children.
-    pub children: Vec<Usage>,
-    /// Whether the limit has left children out.
-    pub more: bool,
+    /// The children of the prefix.
+    pub level: UsageLevel,
     /// The use of the prefix limits.
     pub limits: Vec<LimitUsage>,
 }
 
+/// The children of one prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UsageLevel {
+    /// The listed children, each with its own children if the depth includes those.
+    pub children: Vec<(Usage, Option<UsageLevel>)>,
+    /// Whether the limit has left children out.
+    pub more: bool,
+}
+
+impl UsageLevel {
+    /// Returns whether the limit has left children out, here or further down.
+    pub fn omits_children(&self) -> bool {
+        let mut levels = self.children.iter().filter_map(|(_, below)| below.as_ref());
+        self.more || levels.any(Self::omits_children)
+    }
+
+    /// Returns the children, each followed by its descendants.
+    fn descendants(&self) -> Vec<&Usage> {
+        let mut all = Vec::new();
+        for (child, below) in &self.children {
+            all.push(child);
+            all.extend(below.iter().flat_map(Self::descendants));
+        }
+        all
+    }
+}
+
 impl PrefixUsage {
     fn rows(&self) -> impl Iterator<Item = [String; 5]> {
-        let children = self
-            .children
-            .iter()
-            .map(|child| (child, printable(&child.name)));
-        children
+        let descendants = self.level.descendants().into_iter();
+        descendants
+            .map(|child| (child, printable(&child.name)))
             .chain([(&self.total, "(total)".to_owned())])
             .map(|(usage, name)| {
                 [
@@ -80,9 +103,25 @@ impl JsonFields for PrefixUsage {
     fn members(&self, object: &mut Object<'_>) {
         object.always("revision", &self.revision);
         object.always("total", &self.total);
+        self.level.members(object);
+        object.field("limits", &self.limits);
+    }
+}
+
+impl JsonFields for UsageLevel {
+    fn members(&self, object: &mut Object<'_>) {
         object.always("children", &self.children);
         object.always("more", &self.more);
-        object.field("limits", &self.limits);
+    }
+}
+
+impl JsonFields for (Usage, Option<UsageLevel>) {
+    fn members(&self, object: &mut Object<'_>) {
+        let (child, below) = self;
+        child.members(object);
+        if let Some(level) = below {
+            level.members(object);
+        }
     }
 }
 

@@ -90,6 +90,43 @@ fn counts_live_keys_and_history_per_child_for_root_only() {
 }
 
 #[test]
+fn depth_shows_several_levels_in_every_format() {
+    let server = Server::fresh(own::etcd());
+    let etcdctl = server.etcdctl(own::etcdctl());
+    for key in ["/a/b/c/1", "/a/d/1", "/a/d/2", "/a/d/3", "/e"] {
+        etcdctl.ok(&["put", key, "value"]);
+    }
+    let names = |args: &[&str]| {
+        let output = etcdctl.ok(&[&["du"], args].concat());
+        let words = output.split_whitespace();
+        let names: Vec<_> = words.filter(|word| word.starts_with('/')).collect();
+        names.join(" ")
+    };
+    assert_eq!(names(&[]), "/a/ /e");
+    for format in ["simple", "table"] {
+        assert_eq!(names(&["--depth=2", "-w", format]), "/a/ /a/b/ /a/d/ /e");
+    }
+    assert_eq!(
+        names(&["/a", "--depth=100"]),
+        "/a/b/ /a/b/c/ /a/b/c/1 /a/d/ /a/d/1 /a/d/2 /a/d/3"
+    );
+    let largest = ["--depth=3", "--sort-by=keys", "--limit=1"];
+    assert_eq!(names(&largest), "/a/ /a/d/ /a/d/1");
+    let cut = etcdctl.run(["du", "--depth=3", "--limit=2"]);
+    assert!(cut.err().contains("Only 2 children"), "{cut:?}");
+
+    let usage = json(&etcdctl, &["du", "--depth=2"]);
+    assert_eq!(children(&usage), [("/a/", 4, 0), ("/e", 1, 0)]);
+    let below = &usage["children"][0];
+    assert_eq!(children(below), [("/a/b/", 1, 0), ("/a/d/", 3, 0)]);
+    assert!(below["children"][0].get("children").is_none(), "{usage}");
+    assert_eq!(usage["total"]["keys"], 5);
+    for depth in ["--depth=0", "--depth=101"] {
+        assert_eq!(etcdctl.run(["du", depth]).code, 128, "{depth}");
+    }
+}
+
+#[test]
 fn etcd_members_are_skipped_or_named() {
     let real = Server::fresh(need!(interop::etcd(Version::V37)));
     let stele = Server::fresh(own::etcd());
