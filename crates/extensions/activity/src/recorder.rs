@@ -35,6 +35,7 @@ pub(crate) struct Window {
     pub total: Counts,
     pub first_levels: Sketch<64>,
     pub second_levels: Sketch<128>,
+    pub deeper_levels: Sketch<128>,
     pub users: Sketch<32>,
     pub clients: Sketch<64>,
     pub connections: Sketch<64>,
@@ -109,15 +110,15 @@ impl Activity {
         window
             .connections
             .add(hasher.hash_one(request.client), name, counts, total);
-        if !request.key.is_empty() {
-            let (first, second) = prefix::of(request.key);
-            window
-                .first_levels
-                .add(hasher.hash_one(first), || first, counts, total);
-            if let Some(second) = second {
-                window
-                    .second_levels
-                    .add(hasher.hash_one(second), || second, counts, total);
+        if request.key.is_empty() {
+            return;
+        }
+        for (depth, name) in prefix::of(request.key).enumerate() {
+            let hash = hasher.hash_one(name);
+            match depth {
+                0 => window.first_levels.add(hash, || name, counts, total),
+                1 => window.second_levels.add(hash, || name, counts, total),
+                _ => window.deeper_levels.add(hash, || name, counts, total),
             }
         }
     }

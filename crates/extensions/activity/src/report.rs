@@ -16,6 +16,8 @@ const DEFAULT_LIMIT: usize = 10;
 const MAX_LIMIT: usize = 100;
 /// The share of its parent that a second-level prefix needs to be listed on its own.
 const MIN_CHILD_SHARE: f64 = 0.02;
+/// The same for deeper levels. It is higher, so that a busy prefix does not dissolve into small rows.
+const MIN_DEEP_CHILD_SHARE: f64 = 0.25;
 
 type Table = HashMap<Vec<u8>, Counts>;
 
@@ -37,7 +39,7 @@ impl Activity {
         };
         let first = self.window_number(now.checked_sub(wanted).unwrap_or(self.started));
         let mut total = Counts::default();
-        let mut tables = <[Table; 6]>::default();
+        let mut tables = <[Table; 5]>::default();
         for shard in &self.shards {
             for number in first..=self.window_number(now) {
                 // Copy one window at a time, so that the shard's thread hardly waits.
@@ -53,21 +55,14 @@ impl Activity {
                 }
             }
         }
-        let [
-            first_levels,
-            second_levels,
-            users,
-            clients,
-            connections,
-            methods,
-        ] = tables;
+        let [levels, users, clients, connections, methods] = tables;
         let since = self.started + WINDOW * first as u32;
         let limit = limit(request);
         TopResponse {
             header: None,
             window_millis: now.saturating_duration_since(since).as_millis() as u64,
             total: Some(traffic(Vec::new(), total)),
-            prefixes: busiest(prefixes(first_levels, second_levels), limit),
+            prefixes: busiest(prefixes(&levels), limit),
             users: busiest(users, limit),
             clients: busiest(clients, limit),
             connections: busiest(connections, limit),
@@ -88,10 +83,13 @@ impl Activity {
     }
 }
 
-fn merge(tables: &mut [Table; 6], window: &Window) {
-    let sketches: [&mut dyn Iterator<Item = (&[u8], Counts)>; 6] = [
-        &mut window.first_levels.entries(),
-        &mut window.second_levels.entries(),
+fn merge(tables: &mut [Table; 5], window: &Window) {
+    let upper_levels = window
+        .first_levels
+        .entries()
+        .chain(window.second_levels.entries());
+    let sketches: [&mut dyn Iterator<Item = (&[u8], Counts)>; 5] = [
+        &mut upper_levels.chain(window.deeper_levels.entries()),
         &mut window.users.entries(),
         &mut window.clients.entries(),
         &mut window.connections.entries(),
@@ -104,21 +102,32 @@ fn merge(tables: &mut [Table; 6], window: &Window) {
     }
 }
 
-/// Returns the busy second-level prefixes, and each top-level prefix with the rest of its traffic.
-fn prefixes(parents: Table, mut children: Table) -> Table {
-    children.retain(|name, counts| {
-        let parent = parents.get(prefix::of(name).0);
-        parent.is_none_or(|parent| counts.share_of(parent) >= MIN_CHILD_SHARE)
-    });
-    let mut rest = parents;
-    for (name, counts) in &children {
-        if let Some(parent) = rest.get_mut(prefix::of(name).0) {
+/// Returns the listed prefixes, each with the traffic that no longer one of them has.
+fn prefixes(levels: &Table) -> Table {
+    let mut listed = levels.clone();
+    listed.retain(|name, counts| is_listed(levels, name, counts));
+    let mut rest = listed.clone();
+    for (name, counts) in &listed {
+        if let Some(parent) = prefix::parent(name).and_then(|parent| rest.get_mut(parent)) {
             *parent -= *counts;
         }
     }
     rest.retain(|_, counts| counts.requests >= 0.5);
-    rest.extend(children);
     rest
+}
+
+/// Returns whether a prefix is busy enough to be listed apart from its parent.
+fn is_listed(levels: &Table, name: &[u8], counts: &Counts) -> bool {
+    let Some(parent) = prefix::parent(name) else {
+        return true;
+    };
+    let whole = levels.get(parent);
+    if prefix::parent(parent).is_none() {
+        return whole.is_none_or(|whole| counts.share_of(whole) >= MIN_CHILD_SHARE);
+    }
+    whole.is_some_and(|whole| {
+        counts.share_of(whole) >= MIN_DEEP_CHILD_SHARE && is_listed(levels, parent, whole)
+    })
 }
 
 /// Returns the `limit` busiest entries by time and those by bytes, ordered by time.
@@ -197,6 +206,26 @@ mod tests {
         ];
         assert_eq!(rows, expected);
         assert_eq!(top.total.unwrap().requests, 10_200);
+    }
+
+    #[test]
+    fn a_deep_prefix_is_listed_if_it_stands_out() {
+        let now = Instant::now();
+        let activity = Activity::new(now);
+        for number in 0..1000 {
+            let spread = format!("/app/tenants/t{}/jobs/key", number % 20);
+            record(&activity, now, &spread, 1, 1);
+            let hot = format!("/app/tenants/acme/jobs/{number}/state");
+            record(&activity, now, &hot, 2, 1);
+        }
+        let top = activity.report(now, &TopRequest::default());
+        let rows = top.prefixes.iter();
+        let rows: Vec<_> = rows.map(|row| (&row.name[..], row.requests)).collect();
+        let expected = [
+            (&b"/app/tenants/acme/jobs/"[..], 1000),
+            (b"/app/tenants/", 1000),
+        ];
+        assert_eq!(rows, expected);
     }
 
     #[test]
