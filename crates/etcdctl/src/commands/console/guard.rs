@@ -8,9 +8,9 @@ use http::{Method, Request, StatusCode};
 use super::Rejection;
 
 /// The routes that change nothing. A route that a later member adds is not forwarded.
-const READS: [&str; 11] = [
-    "access", "changes", "children", "history", "leases", "overview", "quorum", "search", "top",
-    "value", "watchers",
+const READS: [&str; 12] = [
+    "access", "changes", "children", "history", "lease", "leases", "overview", "quorum", "search",
+    "top", "value", "watchers",
 ];
 /// The routes that need `--edit`.
 const EDITS: [&str; 2] = ["delete", "put"];
@@ -107,8 +107,10 @@ impl Guard {
 /// Returns a header. One that is repeated or is not text gets a value that passes no check.
 fn header<'a, B>(request: &'a Request<B>, name: &str) -> Option<&'a str> {
     let mut values = request.headers().get_all(name).iter();
-    let text = values.next()?.to_str().ok();
-    Some(text.filter(|_| values.next().is_none()).unwrap_or("?"))
+    match (values.next()?, values.next()) {
+        (only, None) => Some(only.to_str().unwrap_or("?")),
+        (_, Some(_)) => Some("?"),
+    }
 }
 
 /// Returns the Host header if it names this machine, which prevents DNS rebinding. Any port is

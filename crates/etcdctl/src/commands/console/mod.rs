@@ -29,7 +29,7 @@ use crate::{Ctl, long_running};
 const PORT: Flag<u32> = Flag::uint32("port", 0, "port on 127.0.0.1; 0 chooses a free one");
 const EDIT: Flag<bool> = Flag::switch(
     "edit",
-    "allow changes of keys; the member also needs --enable-console-edit",
+    "allow changes of keys; one endpoint also needs --enable-console-edit",
 );
 
 /// Maximum number of connections from browsers. Further ones wait to be accepted.
@@ -93,13 +93,13 @@ async fn console(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         .map_err(|_| Failure::arguments("--port must be at most 65535"))?;
     let config = ctl.config().await?;
     let allows_edits = ctl.flag(&EDIT);
-    let upstream = Upstream::new(config, ctl.timeout())?;
+    let upstream = Upstream::new(config, ctl.timeout(), allows_edits)?;
     let session = upstream.session().await;
     let session = session.map_err(|error| Failure::new(exit::BAD_CONNECTION, error.message))?;
     if allows_edits && session["allows_edits"] != true {
         writeln!(
             ctl.call.err,
-            "The console stays read-only: editing needs a voter with --enable-console-edit, and a user who may write."
+            "The console is read-only for now: editing needs a voter with --enable-console-edit, and a user who may write."
         )?;
     }
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;

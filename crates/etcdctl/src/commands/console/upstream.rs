@@ -7,6 +7,8 @@ use bytes::Bytes;
 use cli::Failure;
 use client::connector::ClientTls;
 use client::{Config, ConfigError, Endpoint};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -46,8 +48,10 @@ pub(super) struct Upstream {
     /// How long to wait for a response before the next endpoint is tried.
     failover_timeout: Duration,
     /// The index of the endpoint to try first. Graphs and live changes belong to one member, so it
-    /// changes only after a failure.
+    /// changes only after a failure, or to reach a member that allows edits.
     preferred: AtomicUsize,
+    /// Whether to look for a member that allows edits.
+    wants_edits: bool,
     /// The cluster's token: `None` before the first login, and empty if none is needed. It is locked
     /// during a login, so that only one runs at a time.
     token: Mutex<Option<String>>,
@@ -63,6 +67,15 @@ struct Outgoing<'a> {
     is_edit: bool,
 }
 
+/// The endpoints that may get a request.
+#[derive(Clone, Copy)]
+enum Recipient {
+    /// The preferred endpoint, and after a failure the next ones.
+    Any,
+    /// The endpoint with this index.
+    Only(usize),
+}
+
 /// Why an endpoint has not served a request.
 enum Miss {
     /// The request has had no effect.
@@ -72,7 +85,11 @@ enum Miss {
 }
 
 impl Upstream {
-    pub fn new(config: Config, failover_timeout: Duration) -> Result<Self, Failure> {
+    pub fn new(
+        config: Config,
+        failover_timeout: Duration,
+        wants_edits: bool,
+    ) -> Result<Self, Failure> {
         let endpoints: Vec<_> = config
             .endpoints
             .iter()
@@ -94,6 +111,7 @@ impl Upstream {
             members: members.collect::<Result<_, Failure>>()?,
             failover_timeout,
             preferred: AtomicUsize::new(0),
+            wants_edits,
             token: Mutex::new((!has_login).then(|| config.token.clone())),
             config,
         })
@@ -111,12 +129,32 @@ impl Upstream {
         self.send(&request).await
     }
 
-    /// Returns the member's description of the user, as a JSON object. Fails unless it accepts them.
+    /// Returns a member's description of the user, as a JSON object. Fails unless it accepts them.
+    ///
+    /// If edits are wanted and the preferred member denies them, one that allows them takes its place.
     pub async fn session(&self) -> Result<Value, Rejection> {
+        let current = self.session_of(Recipient::Any).await?;
+        if !self.wants_edits || current["allows_edits"] == true {
+            return Ok(current);
+        }
+        let ask = |index| async move { (index, self.session_of(Recipient::Only(index)).await) };
+        let mut responses: FuturesUnordered<_> = (0..self.members.len()).map(ask).collect();
+        while let Some((index, response)) = responses.next().await {
+            if let Ok(session) = response
+                && session["allows_edits"] == true
+            {
+                self.preferred.store(index, Ordering::Relaxed);
+                return Ok(session);
+            }
+        }
+        Ok(current)
+    }
+
+    async fn session_of(&self, to: Recipient) -> Result<Value, Rejection> {
         let mut rejected = None;
         for _ in 0..2 {
             let token = self.token(rejected).await?;
-            let session = read(self.post(SESSION, &token, Bytes::new()).await?).await?;
+            let session = read(self.post(to, SESSION, &token, Bytes::new()).await?).await?;
             if session["is_signed_in"] == true {
                 return Ok(session);
             }
@@ -127,10 +165,16 @@ impl Upstream {
 
     /// Calls a route. If the token has expired, logs in and calls it again.
     pub async fn call(&self, route: Route, body: Bytes) -> Result<Response<Incoming>, Rejection> {
+        if route.is_edit {
+            // A failover may have led to a read-only member.
+            self.session().await?;
+        }
         let mut rejected = None;
         for _ in 0..2 {
             let token = self.token(rejected).await?;
-            let response = self.post(route, &token, body.clone()).await?;
+            let response = self
+                .post(Recipient::Any, route, &token, body.clone())
+                .await?;
             if response.status() != StatusCode::UNAUTHORIZED {
                 return Ok(response);
             }
@@ -146,7 +190,7 @@ impl Upstream {
         if !user.is_empty() && !password.is_empty() && (token.is_none() || *token == rejected) {
             let login = json!({ "name": user, "password": password }).to_string();
             *token = Some(
-                match read(self.post(LOGIN, "", login.into()).await?).await {
+                match read(self.post(Recipient::Any, LOGIN, "", login.into()).await?).await {
                     Ok(response) => response["token"].as_str().unwrap_or_default().to_owned(),
                     Err(error) if error.message == api::Error::AuthNotEnabled.text() => {
                         String::new()
@@ -160,6 +204,7 @@ impl Upstream {
 
     async fn post(
         &self,
+        to: Recipient,
         route: Route,
         token: &str,
         body: Bytes,
@@ -171,7 +216,13 @@ impl Upstream {
             body,
             is_edit: route.is_edit,
         };
-        self.send(&request).await
+        let Recipient::Only(index) = to else {
+            return self.send(&request).await;
+        };
+        let response = self.ask(index, &request, self.failover_timeout).await;
+        response.map_err(|(Miss::Unserved(error) | Miss::Unanswered(error))| {
+            Rejection::new(StatusCode::BAD_GATEWAY, error)
+        })
     }
 
     /// Tries one endpoint after the other, until a console responds.
