@@ -22,6 +22,7 @@ declare global {
   /** What a page gets from the router. `signal` aborts when the user leaves the page. */
   interface PageContext {
     session: Session;
+    /** Its values are raw strings. */
     params: URLSearchParams;
     signal: AbortSignal;
   }
@@ -43,8 +44,10 @@ declare global {
   interface Finding {
     severity: "critical" | "warning" | "note";
     title: string;
-    detail: string;
+    evidence: string;
+    advice: string;
     command: string;
+    otherwise: { advice: string; command: string } | null;
   }
 
   interface Sample {
@@ -92,6 +95,7 @@ declare global {
     members: Member[];
     limits: Limit[];
     findings: Finding[];
+    unchecked: string[];
     samples: Sample[];
   }
 
@@ -129,6 +133,8 @@ declare global {
   interface Pair {
     value: string | null;
     bytes: number;
+    /** The size of the record, as the tree and the history count it. */
+    stored_bytes: number;
     is_secret: boolean;
     kubernetes: Kubernetes | null;
     may_write: boolean;
@@ -218,9 +224,13 @@ declare global {
     changes: { changes: LiveChange[]; next: number; has_gaps: boolean };
     put: { revision: number };
     delete: { revision: number };
+    lease: { lease: Lease | null };
     leases: { count: number; page_len: number; leases: Lease[] };
     watchers: { count: number; watchers: Watcher[] };
-    top: Record<"members" | "prefixes" | "users" | "clients" | "methods", Traffic[]> & {
+    top: Record<
+      "members" | "prefixes" | "users" | "clients" | "connections" | "methods",
+      Traffic[]
+    > & {
       missing: { name: string; reason: string }[];
       window_millis: number;
       total: Traffic;

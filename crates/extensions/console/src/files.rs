@@ -12,6 +12,7 @@ macro_rules! embed {
 }
 
 const FILES: &[(&str, &str)] = embed![
+    "address.js",
     "api.js",
     "chart.js",
     "clipboard.js",
@@ -28,11 +29,16 @@ const FILES: &[(&str, &str)] = embed![
     "vendor/uPlot.iife.min.js",
     "vendor/uPlot.min.css",
     "views/changes.js",
+    "views/edit.js",
+    "views/history.js",
     "views/key.js",
     "views/keys.js",
+    "views/leases.js",
     "views/lists.js",
     "views/overview.js",
     "views/top.js",
+    "views/tree.js",
+    "writer.js",
 ];
 
 /// Returns the names of all files.

@@ -9,6 +9,7 @@ import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import { chromium } from "playwright-core";
 
 const [binary, url, readOnlyUrl, pid, readOnlyPid] = process.argv.slice(2);
@@ -20,10 +21,10 @@ const etcdctl = (command) =>
     encoding: "utf8",
   }).trim();
 
-/** Writes pairs in one transaction. Each character is a byte. @param {string[][]} pairs */
+/** Writes keys, values and optional leases at once. Each character is a byte. @param {string[][]} pairs */
 async function put(...pairs) {
-  const success = pairs.map(([key, value]) => ({
-    request_put: { key: btoa(key), value: btoa(value) },
+  const success = pairs.map(([key, value, lease]) => ({
+    request_put: { key: btoa(key), value: btoa(value), lease },
   }));
   const response = await fetch(`${url}/v3/kv/txn`, {
     method: "POST",
@@ -124,6 +125,16 @@ async function download(name) {
   return readFileSync(await saved.path(), "latin1");
 }
 
+/** Presses the first button "Copy", and returns what it has copied. */
+async function copy() {
+  await page.evaluate(() => navigator.clipboard.writeText(""));
+  await press("Copy");
+  for (const end = Date.now() + 60_000; ;) {
+    const text = await page.evaluate(() => navigator.clipboard.readText());
+    if (text || Date.now() > end) return text;
+  }
+}
+
 /** Does something that the page must ask about. @param {boolean} answer @param {() => Promise<unknown>} action */
 async function answering(answer, action) {
   answers.push(answer);
@@ -178,9 +189,7 @@ async function keys() {
   await see("9007199254740993");
   await screenshot("json");
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
-  await press("Copy");
-  await page.waitForFunction(() => navigator.clipboard.readText());
-  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), config(3));
+  assert.equal(await copy(), config(3));
   await press("History");
   await page.locator("del", { hasText: '"replicas": 2' }).waitFor();
   await page.locator("ins", { hasText: '"replicas": 3' }).waitFor();
@@ -274,6 +283,196 @@ async function activity() {
   }
   await open("Top");
   await page.getByRole("cell", { name: "/jobs/" }).first().waitFor();
+}
+
+async function olderRevisions() {
+  /** @param {string} word */
+  const lines = (word) => Array.from({ length: 1100 }, (_, line) => `${word} ${line}`).join("\n");
+  // The difference of the second is too long to show, and that of the third is empty.
+  for (const word of ["first", "second", "second", "current"]) await put(["/old", lines(word)]);
+  await page.goto(`${url}/console/#/keys?key=/old`);
+  await press("History");
+  for (const index of [1, 2]) {
+    const entry = page.locator("details").nth(index);
+    await entry.locator("summary").click();
+    await entry.getByRole("button", { name: "Whole value" }).click();
+    assert.equal(await entry.locator("pre.text").textContent(), lines("second"));
+  }
+  await page.locator("summary").first().click();
+  await screenshot("revision");
+  assert.equal(await download("Download"), lines("second"));
+  assert.equal(await copy(), lines("second"));
+}
+
+async function keysOfALease() {
+  const id = etcdctl("lease grant 900").split(" ")[1];
+  const decimal = `${BigInt(`0x${id}`)}`;
+  for (const first of [100, 200, 300]) {
+    await put(...Array.from({ length: 100 }, (_, at) => [`/held/${first + at}`, "", decimal]));
+  }
+  await open("Leases");
+  await open("and 297 more");
+  await see("/held/100");
+  await screenshot("lease");
+  await press("Show more");
+  await see("/held/399");
+  assert.equal(await page.getByRole("link", { name: "/held/" }).count(), 300);
+  await open("/held/399");
+  await open(id);
+  await see(`Lease ${id}`);
+  for (const text of [decimal, id.toUpperCase()]) {
+    await page.getByLabel("Lease ID").fill("nonsense");
+    await see("No such lease");
+    await page.getByLabel("Lease ID").fill(text);
+    await see(`Lease ${id}`);
+  }
+}
+
+/**
+ * Presses a button whose request times out, and returns a function that delivers the request.
+ * @param {string} name @param {boolean} isApplied Whether it is delivered before the timeout.
+ */
+async function timingOut(name, isApplied) {
+  let deliver = async () => {};
+  /** @param {import("playwright-core").Route} route */
+  const timeOut = async (route) => {
+    const request = route.request();
+    const headers = { "content-type": "application/json" };
+    deliver = async () => {
+      const response = await fetch(request.url(), {
+        method: "POST",
+        headers,
+        body: request.postData(),
+      });
+      assert.ok(response.ok);
+    };
+    if (isApplied) await deliver();
+    await route.fulfill({ status: 503, json: { error: "etcdserver: request timed out" } });
+  };
+  await page.route(/api\/(put|delete)$/, timeOut, { times: 1 });
+  await press(name);
+  if (!isApplied) await see("The change may still take effect.");
+  return () => deliver();
+}
+
+async function savesThatTimeOut() {
+  const editor = page.getByRole("textbox", { name: "Value" });
+  /** @param {string} hasText */
+  const saved = (hasText) => page.locator("pre.text", { hasText }).waitFor();
+  await open("Keys");
+  await press("New key");
+  await page.getByRole("textbox", { name: "Key" }).fill("/slow");
+  await editor.fill("created");
+  await timingOut("Create", true);
+  await saved("created");
+  for (const [late, final] of [
+    ["late", "late"],
+    ["later", "corrected"],
+  ]) {
+    await press("Edit");
+    await editor.fill(late);
+    const deliver = await timingOut("Save", false);
+    await screenshot("timeout");
+    await deliver();
+    await editor.fill(final);
+    await press("Save");
+    await saved(final);
+  }
+  assert.match(etcdctl("get /slow -w fields"), /"Version" : 4\n/);
+  await press("Edit");
+  await editor.fill("mine");
+  await timingOut("Save", false);
+  await put(["/slow", "theirs"]);
+  await press("Save");
+  await page.locator("ins", { hasText: "theirs" }).waitFor();
+  await answering(true, () => press("Cancel"));
+  await press("Delete");
+  const deliver = await timingOut("Delete key", false);
+  await deliver();
+  await press("Delete key");
+  await see("This key does not exist");
+}
+
+async function namesAndSizes() {
+  const [start, end] = ["a-long-name-".repeat(6), "-and-a-long-end".repeat(3)];
+  await put([`/names/${start}1${end}`, "value"], [`/names/${start}2${end}`, "value"]);
+  await page.goto(`${url}/console/#/keys?key=/names/${start}1${end}`);
+  const selected = page.locator(".row[aria-current]");
+  const name = selected.locator(".name");
+  assert.ok(await name.evaluate((element) => element.scrollWidth <= element.clientWidth));
+  const stored = await selected.locator(".bytes").textContent();
+  await see(`Value size5 BStored, with key and metadata${stored}`);
+  await screenshot("names");
+  await press("History");
+  await see(`${stored} stored`);
+}
+
+async function deletedKeys() {
+  // The first page of the prefix has only deleted keys.
+  etcdctl("del /held/100 /held/350");
+  await page.goto(`${url}/console/#/keys?key=/held/350`);
+  await row("100").waitFor();
+  await row("/slow").waitFor();
+  await page.getByLabel("Hide deleted").check();
+  for (const order of ["By size", "By name"]) {
+    await press(order);
+    await row("399").waitFor();
+    assert.equal(await page.locator(".row.deleted").count(), 0);
+  }
+  await page.getByLabel("Hide deleted").uncheck();
+  await row("100").waitFor();
+}
+
+async function keysInTheAddress() {
+  for (const key of ["/text/日本語", "/text/grüße?"]) {
+    etcdctl(`put ${key} found:${key}`);
+    await page.goto(`${url}/console/#/keys?key=${key}`);
+    await see(`found:${key}`);
+  }
+  await put(["/text/\xff +&%", "odd bytes"]);
+  await press("Refresh");
+  await row("\\xff +&%").click();
+  await page.reload();
+  await see("odd bytes");
+}
+
+async function keptPlaces() {
+  await open("Live changes");
+  await see("Waiting for changes");
+  await page.getByLabel("Prefix").fill("/jobs/");
+  await put(["/jobs/1290", "running"]);
+  await open("/jobs/1290");
+  await press("Show more");
+  await row("1290").scrollIntoViewIfNeeded();
+  const place = () => page.locator(".tree").evaluate((tree) => tree.scrollTop);
+  const before = await place();
+  const size = await row("1290").locator(".bytes").textContent();
+  await press("Edit");
+  await page.getByRole("textbox", { name: "Value" }).fill("finished at last");
+  await press("Save");
+  await row("1290")
+    .filter({ hasNotText: `${size}` })
+    .waitFor();
+  assert.ok(before > 0);
+  assert.equal(await place(), before);
+  await screenshot("place");
+  await page.goBack();
+  await page.getByRole("row", { name: "Put /jobs/1290" }).nth(1).waitFor();
+  assert.equal(await page.getByLabel("Prefix").inputValue(), "/jobs/");
+}
+
+async function topLists() {
+  await put(["/tenants/acme/jobs/mail/1", "x".repeat(500_000)]);
+  await open("Top");
+  await press("By bytes");
+  await page.getByRole("cell", { name: "/tenants/acme/jobs/mail/" }).first().waitFor();
+  const connections = page.locator(".card", {
+    has: page.getByRole("heading", { name: "Connections" }),
+  });
+  await connections
+    .getByText(/^127\.0\.0\.1:\d+$/)
+    .first()
+    .waitFor();
   await screenshot("top");
 }
 
@@ -330,7 +529,14 @@ async function authentication() {
   await page.goto(`${url}/console/#/keys?key=/jobs/1001`);
   await see("Your roles do not allow this.");
   await press("Sign out");
+  await page.getByLabel("Password").waitFor();
+  assert.doesNotMatch(page.url(), /jobs/);
   await signIn("root", "secret");
+  await see("No key selected");
+  // The browser's history has the key that the previous user opened before.
+  await page.goBack();
+  await page.waitForURL(`${url}/console/#/keys`);
+  await see("No key selected");
   await open("Users and roles");
   await see("/app/*");
   await screenshot("access");
@@ -361,11 +567,21 @@ async function expiredSession() {
   await page.locator("pre.text", { hasText: "kept" }).waitFor();
 }
 
-async function throughEtcdctl() {
-  const proxy = spawn(binary, [`--endpoints=${url}`, "--user=root:secret", "console"]);
+/** Runs `etcdctl console` during `use`. @param {string[]} flags @param {(printed: URL) => Promise<void>} use */
+async function withProxy(flags, use) {
+  const proxy = spawn(binary, ["--user=root:secret", "--command-timeout=30s", "console", ...flags]);
   try {
     const printed = new URL(`${(await once(proxy.stdout, "data"))[0]}`);
     origins.push(printed.origin);
+    await use(printed);
+    await page.goto(`${url}/console/`);
+  } finally {
+    proxy.kill();
+  }
+}
+
+async function throughEtcdctl() {
+  await withProxy([`--endpoints=${url}`], async (printed) => {
     await page.goto(`${printed.origin}/console/`);
     await see("Open the whole URL");
     await page.goto(printed.href);
@@ -376,16 +592,44 @@ async function throughEtcdctl() {
     await page.locator("pre.text", { hasText: "kept" }).waitFor();
     await see("Read-only");
     assert.equal(await page.getByRole("button", { name: /Edit|Sign/ }).count(), 0);
-    await page.goto(`${url}/console/`);
-  } finally {
-    proxy.kill();
-  }
+  });
+}
+
+async function editingThroughEtcdctl() {
+  // A link to the editing member, which the test can cut.
+  let isCut = false;
+  const link = createServer((socket) => {
+    if (isCut) return socket.destroy();
+    const member = connect(Number(new URL(url).port), "127.0.0.1");
+    socket.on("error", () => member.destroy());
+    member.on("error", () => socket.destroy());
+    socket.pipe(member).pipe(socket);
+  });
+  await once(link.listen(0, "127.0.0.1").unref(), "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (link.address());
+  await withProxy([`--endpoints=${readOnlyUrl},127.0.0.1:${port}`, "--edit"], async (printed) => {
+    await page.goto(printed.href);
+    await see("Editing on");
+    isCut = true;
+    await page.goto(`${printed.origin}/console/#/keys?key=/app/config`);
+    await press("Edit");
+    await page.getByRole("textbox", { name: "Value" }).fill("after a failover");
+    isCut = false;
+    await press("Save");
+    await page.locator("pre.text", { hasText: "after a failover" }).waitFor();
+    isCut = true;
+    await page.reload();
+    await see("Read-only");
+    isCut = false;
+    await page.reload();
+    await see("Editing on");
+  });
 }
 
 async function lostMember() {
   process.kill(Number(pid), "SIGKILL");
   await open("Overview");
-  await see(/Member .* is unreachable/);
+  await see(/Member .* is down/);
   await see("2 of 3 up");
   await page.locator(".tile.warning", { hasText: "2 of 3 up" }).waitFor();
   await screenshot("finding");
@@ -412,11 +656,20 @@ try {
     editing,
     unsavedEdits,
     activity,
+    olderRevisions,
+    keysOfALease,
+    savesThatTimeOut,
+    namesAndSizes,
+    deletedKeys,
+    keysInTheAddress,
+    keptPlaces,
+    topLists,
     overview,
     readOnlyOnAPhone,
     authentication,
     expiredSession,
     throughEtcdctl,
+    editingThroughEtcdctl,
     lostMember,
     lostQuorum,
   ]) {

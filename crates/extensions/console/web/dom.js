@@ -1,5 +1,6 @@
 // Building blocks of the pages. Strings only ever become text nodes.
 
+import { keyUrl, leaseUrl } from "./address.js";
 import { ApiError, repeat } from "./api.js";
 import { label } from "./format.js";
 
@@ -70,10 +71,10 @@ export function failure(error, retry) {
 }
 
 /** @param {string} key A raw key. */
-export const keyUrl = (key) => `#/keys?${new URLSearchParams({ key })}`;
-
-/** @param {string} key A raw key. */
 export const keyLink = (key) => h("a", { href: keyUrl(key), className: "mono" }, label(key));
+
+/** @param {string} id */
+export const leaseLink = (id) => h("a", { href: leaseUrl(id), className: "mono nowrap" }, id);
 
 /**
  * Creates a table. A title that starts with `#` marks a column of numbers.
@@ -93,6 +94,14 @@ export function table(titles, rows) {
     h("table", "", h("thead", "", h("tr", "", ...head)), h("tbody", "", ...body)),
   );
 }
+
+/** Lists values under their names. @param {[string, Content][]} all */
+export const facts = (...all) =>
+  h(
+    "dl",
+    "facts",
+    ...all.map(([name, value]) => h("div", "", h("dt", "", name), h("dd", "", value))),
+  );
 
 /** A bar that is filled to `share`. @param {number} share */
 export function meter(share, tone = "") {

@@ -1,11 +1,13 @@
 // The frame of the console: navigation, theme, the quorum banner and signing in.
 
+import { claimAddress, readAddress, setAddress } from "./address.js";
 import { call, hasToken, repeat, setToken } from "./api.js";
 import { badge, button, empty, failure, fill, h, heading, loading } from "./dom.js";
 import { hasUnsavedEdit, mayDiscard } from "./unsaved.js";
 import { changesPage } from "./views/changes.js";
 import { keysPage } from "./views/keys.js";
-import { accessPage, leasesPage, watchersPage } from "./views/lists.js";
+import { leasesPage } from "./views/leases.js";
+import { accessPage, watchersPage } from "./views/lists.js";
 import { overviewPage } from "./views/overview.js";
 import { topPage } from "./views/top.js";
 
@@ -41,9 +43,10 @@ function leavePage() {
 }
 
 function route() {
+  claimAddress(session?.user ?? null);
   if (!session) return;
   leavePage();
-  const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
+  const { path, params } = readAddress();
   const page = PAGES.find((each) => each.path === path);
   for (const link of nav.querySelectorAll("a")) {
     link.ariaCurrent = link.hash === `#/${path}` ? "page" : null;
@@ -53,10 +56,7 @@ function route() {
   else if (page.needsRoot && !session.is_root) {
     fill(main, heading(page.title, ""), empty("Only for root", "This page needs the root role."));
   } else {
-    fill(
-      main,
-      ...page.render({ session, params: new URLSearchParams(query), signal: leaving.signal }),
-    );
+    fill(main, ...page.render({ session, params, signal: leaving.signal }));
   }
 }
 
@@ -72,6 +72,7 @@ function toggleTheme() {
 function signOut() {
   if (!mayDiscard()) return;
   setToken(null);
+  claimAddress(null);
   start();
 }
 
@@ -184,7 +185,7 @@ function takeToken() {
   const token = /^#token=([0-9a-f]+)$/.exec(location.hash)?.[1];
   if (!token) return false;
   setToken(token);
-  history.replaceState(null, "", "#/");
+  setAddress("#/");
   return true;
 }
 
@@ -202,7 +203,7 @@ const theme = localStorage.getItem(THEME);
 if (theme) document.documentElement.dataset.theme = theme;
 addEventListener("hashchange", ({ oldURL }) => {
   const isNewToken = takeToken();
-  if (isNewToken ? hasUnsavedEdit() : !mayDiscard()) history.replaceState(null, "", oldURL);
+  if (isNewToken ? hasUnsavedEdit() : !mayDiscard()) setAddress(oldURL);
   else route();
   if (isNewToken) start();
   if (hasUnsavedEdit()) return;

@@ -96,16 +96,19 @@ function highlightYaml(yaml) {
   return fragment;
 }
 
-/** Says what a Kubernetes value is. @param {Kubernetes | null} labels */
-export function kubernetesBadges(labels) {
-  if (!labels) return [];
+/** Says what a Kubernetes value is. @param {Value | null} value */
+export function kubernetesLabels(value) {
+  const labels = value?.kubernetes;
+  if (!labels) return null;
   const { kind, api_version: version, encoding, provider, key_name: key, error } = labels;
-  return [
+  return h(
+    "div",
+    "actions",
     kind !== undefined && badge(`${kind} · ${version}`, "accent"),
     encoding && badge(labels.is_compressed ? `${encoding}, compressed` : encoding),
     provider !== undefined && badge(`Encrypted by Kubernetes (${provider}, key ${key})`, "warning"),
     error && badge(`Not decoded: ${error}`, "warning"),
-  ];
+  );
 }
 
 /**

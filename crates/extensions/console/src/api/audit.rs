@@ -31,6 +31,7 @@ impl Audit {
             Route::Value | Route::History => Method::Range,
             Route::Children | Route::Search => Method::Usage,
             Route::Changes => Method::Watch,
+            Route::Lease => Method::LeaseTimeToLive,
             Route::Leases => Method::LeaseLeases,
             Route::Top | Route::Watchers => Method::Top,
             Route::Access => Method::UserList,

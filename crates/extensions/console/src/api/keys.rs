@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use member::extension::Readable;
 use member_api::{Caller, Frontend};
-use mvcc::{EventKind, KeyRanges, Page, Store, Usage};
+use mvcc::{Child, EventKind, KeyRanges, Page, Store, Usage};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{largest, value};
+use super::{listings, value};
 use crate::Console;
 use crate::wire::{Binary, Failure, Response, base64};
 
@@ -34,6 +34,8 @@ pub(super) struct Listing {
     text: Binary,
     /// Whether to list the largest children first.
     by_size: bool,
+    /// Whether to leave out the children whose keys are all deleted.
+    hides_deleted: bool,
 }
 
 #[derive(Deserialize)]
@@ -69,11 +71,16 @@ impl<F: Frontend> Console<F> {
             let prefix = &request.prefix.0;
             let from = &request.from.0;
             if !request.by_size {
-                return Ok(page(
-                    &store.browser().children(visible, prefix, from, PAGE_LEN),
-                ));
+                let children = if request.hides_deleted {
+                    listings::live(store, visible, prefix, from, PAGE_LEN)
+                } else {
+                    store.browser().children(visible, prefix, from, PAGE_LEN)
+                };
+                return Ok(page(&children));
             }
-            let (children, is_partial) = largest::children(store, visible, prefix, from, PAGE_LEN);
+            let is_wanted = |child: &Child| !request.hides_deleted || listings::is_live(child);
+            let (children, is_partial) =
+                listings::by_size(store, visible, prefix, from, PAGE_LEN, is_wanted);
             let mut page = page(&children);
             page["is_partial"] = is_partial.into();
             Ok(page)

@@ -1,64 +1,25 @@
-//! Leases, watchers, users and roles.
+//! Watchers, users and roles.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::authpb::{Role, User};
-use api::etcdserverpb::LeaseTimeToLiveRequest;
 use api::stelepb::Watcher;
 use backend::{Bucket, View};
-use futures_util::future::join_all;
-use member::extension::{Inspector, Readable};
+use member::extension::Readable;
 use member_api::{Caller, Frontend, Requirement};
-use mvcc::KeyRanges;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::Console;
 use crate::wire::{Failure, Response, base64_start};
 
-const LEASE_PAGE_LEN: usize = 25;
-/// Number of keys that are shown per lease.
-const KEYS_PER_LEASE: usize = 3;
-/// Maximum number of keys of a lease that are visited while the lessor is locked, which blocks apply.
-const MAX_CHECKED_KEYS: usize = 10_000;
-/// How long to wait for the leader, which alone knows a lease's remaining time.
-const TIME_TO_LIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_WATCHERS: usize = 500;
 /// Maximum number of users, and of roles.
 const MAX_ACCOUNTS: usize = 1000;
 /// Maximum number of roles that are shown per user, and of permissions per role.
 const MAX_GRANTS: usize = 50;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Leases {
-    /// The number of leases on the previous pages.
-    offset: usize,
-}
-
 impl<F: Frontend> Console<F> {
-    pub(super) async fn leases(&self, caller: &Caller, request: Leases) -> Response {
-        let inspector = &self.sources.inspector;
-        let list = |Readable { keys, is_root }| {
-            let visible = (!is_root).then_some(keys);
-            let source = inspector.clone();
-            inspector.inspect(move || list_leases(&source, visible.as_ref(), request.offset))
-        };
-        let (count, page) = inspector.read(caller, list).await?;
-        let leases = page.into_iter().map(|(id, mut lease)| async move {
-            let query = self
-                .member
-                .lease_time_to_live(caller, LeaseTimeToLiveRequest { id, keys: false });
-            if let Ok(Ok(response)) = tokio::time::timeout(TIME_TO_LIVE_TIMEOUT, query).await {
-                lease["ttl"] = response.ttl.max(0).into();
-            }
-            lease
-        });
-        Ok(json!({ "count": count, "page_len": LEASE_PAGE_LEN, "leases": join_all(leases).await }))
-    }
-
     /// Lists all watchers for root, and their own for other users.
     pub(super) async fn watchers(&self, caller: &Caller) -> Response {
         let (user, need) = if self.is_root(caller).await {
@@ -95,48 +56,6 @@ impl<F: Frontend> Console<F> {
         // As for keys, the member must not be quarantined, and catches up first.
         inspector.read(caller, list).await?
     }
-}
-
-/// Returns the number of leases, and a page of them by ID. With `visible`, only those count that
-/// have keys, no key outside of it, and few enough keys to check that.
-fn list_leases(
-    inspector: &Inspector,
-    visible: Option<&KeyRanges>,
-    offset: usize,
-) -> (usize, Vec<(i64, Value)>) {
-    let listing = inspector.lessor().leases();
-    let mut ids = listing.sorted();
-    if let Some(visible) = visible {
-        ids.retain(|id| {
-            let lessor = inspector.lessor();
-            lessor.keys(*id).is_ok_and(|mut keys| {
-                (1..=MAX_CHECKED_KEYS).contains(&keys.len())
-                    && keys.all(|key| visible.contains(key))
-            })
-        });
-    }
-    ids.sort_unstable();
-    let page = ids.iter().skip(offset).take(LEASE_PAGE_LEN).map(|&id| {
-        let lessor = inspector.lessor();
-        // Keys may have been attached since the check above.
-        let keys = || {
-            let all = lessor.keys(id).into_iter().flatten().take(MAX_CHECKED_KEYS);
-            all.filter(|key| visible.is_none_or(|visible| visible.contains(key)))
-        };
-        let key_count = match visible {
-            None => lessor.keys(id).map_or(0, |keys| keys.len()),
-            Some(_) => keys().count(),
-        };
-        let lease = json!({
-            "id": format!("{id:016x}"),
-            "granted_ttl": lessor.granted_ttl(id).unwrap_or_default(),
-            "ttl": null,
-            "key_count": key_count,
-            "keys": keys().take(KEYS_PER_LEASE).map(|key| base64_start(key)).collect::<Value>(),
-        });
-        (id, lease)
-    });
-    (ids.len(), page.collect())
 }
 
 /// Returns the first records of a bucket, and whether it has more.

@@ -3,7 +3,8 @@
 mod audit;
 mod edit;
 mod keys;
-mod largest;
+mod leases;
+mod listings;
 mod lists;
 mod overview;
 mod route;
@@ -84,6 +85,7 @@ impl<F: Frontend> Console<F> {
                 let request = audit.read(body, MAX_BODY_BYTES, |r: &Delete| key(&r.key));
                 self.delete(caller, request.await?).await
             }
+            Route::Lease => self.lease(caller, read(body, MAX_BODY_BYTES).await?).await,
             Route::Leases => self.leases(caller, read(body, MAX_BODY_BYTES).await?).await,
             Route::Watchers => self.watchers(caller).await,
             Route::Top => self.top(caller, read(body, MAX_BODY_BYTES).await?).await,

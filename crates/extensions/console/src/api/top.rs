@@ -43,7 +43,7 @@ impl<F: Frontend> Console<F> {
             window_seconds: request.window_seconds,
             limit: MEMBER_LIST_LEN,
         };
-        let results = join_all(members.iter().map(|member| self.top_of(member, request))).await;
+        let results = join_all(members.iter().map(|member| self.lists_of(member, request))).await;
         let mut tops = Vec::new();
         let mut missing = Vec::new();
         for (member, result) in members.iter().zip(results) {
@@ -58,7 +58,7 @@ impl<F: Frontend> Console<F> {
     }
 
     /// Returns a member's lists, or why they are missing.
-    async fn top_of(
+    async fn lists_of(
         &self,
         member: &membership::Member,
         request: TopRequest,
@@ -108,6 +108,7 @@ fn report(tops: &[(String, TopResponse)]) -> Value {
         "prefixes": busiest(merged.prefixes, &total),
         "users": busiest(merged.users, &total),
         "clients": busiest(merged.clients, &total),
+        "connections": busiest(merged.connections, &total),
         "methods": busiest(merged.methods, &total),
         "slow_watchers": watchers.collect::<Value>(),
         "slow_requests": requests.map(|(member, slow)| slow_request(member, slow)).collect::<Value>(),

@@ -106,6 +106,7 @@ fn pair(request: &Lookup, kv: &RawKv) -> Value {
     json!({
         "value": is_shown.then(|| base64(&value[..value.len().min(limit)])),
         "bytes": value.len(),
+        "stored_bytes": kv.encoded().len(),
         "is_secret": is_secret,
         "kubernetes": kubernetes,
         "create_revision": kv.create_revision(),

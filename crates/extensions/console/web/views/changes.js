@@ -6,6 +6,17 @@ import { count, size, toRaw } from "../format.js";
 
 const MAX_ROWS = 200;
 
+/** @typedef {{rows: (LiveChange & {seen: Date})[], from?: number, hasGaps: boolean}} Feed */
+
+/**
+ * What the page shows when the user returns. It ends with the session.
+ * @type {WeakMap<Session, {prefix: string, feed: Feed, isPaused: boolean}>}
+ */
+const states = new WeakMap();
+
+/** @returns {Feed} */
+const fresh = () => ({ rows: [], hasGaps: false });
+
 /** @param {Kubernetes | null} labels */
 function kindView(labels) {
   if (labels?.provider !== undefined) return badge("Encrypted", "warning");
@@ -13,31 +24,34 @@ function kindView(labels) {
 }
 
 /** @param {PageContext} context */
-export function changesPage({ signal }) {
+export function changesPage({ session, signal }) {
+  const state = states.get(session) ?? { prefix: "", feed: fresh(), isPaused: false };
+  states.set(session, state);
   const prefix = h("input", {
     type: "search",
     placeholder: "Prefix",
     ariaLabel: "Prefix",
     className: "mono",
+    value: state.prefix,
   });
-  /** @returns {{rows: (LiveChange & {seen: Date})[], from?: number, hasGaps: boolean}} */
-  const fresh = () => ({ rows: [], hasGaps: false });
-  let [feed, isPaused] = [fresh(), false];
-  const pause = button("Pause", () => {
-    isPaused = !isPaused;
-    pause.textContent = isPaused ? "Resume" : "Pause";
+  const pauseText = () => (state.isPaused ? "Resume" : "Pause");
+  const pause = button(pauseText(), () => {
+    state.isPaused = !state.isPaused;
+    pause.textContent = pauseText();
   });
   prefix.oninput = () => {
-    feed = { ...fresh(), from: feed.from };
+    state.prefix = prefix.value;
+    state.feed = { ...fresh(), from: state.feed.from };
   };
 
   async function poll() {
-    const [polled, from] = [feed, feed.from];
-    const page = await call("changes", { prefix: btoa(toRaw(prefix.value)), from }, signal);
+    const { feed } = state;
+    const request = { prefix: btoa(toRaw(state.prefix)), from: feed.from };
+    const page = await call("changes", request, signal);
     // The prefix has changed, or another request has delivered these changes.
-    if (polled !== feed || from !== feed.from) return;
+    if (feed !== state.feed) return;
     const rows = page.changes.map((change) => ({ ...change, seen: new Date() }));
-    feed = {
+    state.feed = {
       rows: [...rows, ...feed.rows].slice(0, MAX_ROWS),
       from: page.next,
       hasGaps: feed.hasGaps || page.has_gaps,
@@ -45,7 +59,8 @@ export function changesPage({ signal }) {
   }
 
   const { element } = live(1000, signal, async () => {
-    if (!isPaused) await poll();
+    if (!state.isPaused) await poll();
+    const { feed } = state;
     const rows = feed.rows.map((change) => [
       h("span", "muted", change.seen.toLocaleTimeString("en-GB")),
       change.is_deletion ? badge("Delete", "critical") : badge("Put", "accent"),
@@ -69,7 +84,7 @@ export function changesPage({ signal }) {
   return [
     heading(
       "Live changes",
-      `The latest ${MAX_ROWS} changes since you opened this page.`,
+      `The latest ${MAX_ROWS} changes since you first opened this page.`,
       prefix,
       pause,
     ),

@@ -1,81 +1,22 @@
-// Leases, watchers, users and roles.
+// Watchers, users and roles.
 
 import { call } from "../api.js";
-import {
-  badge,
-  button,
-  card,
-  empty,
-  h,
-  heading,
-  keyLink,
-  live,
-  meter,
-  note,
-  table,
-} from "../dom.js";
-import { count, duration, label, plural, rangeLabel } from "../format.js";
+import { badge, card, empty, h, heading, live, note, table } from "../dom.js";
+import { count, label, plural, rangeLabel } from "../format.js";
 
-/** Lists items, and says how many more there are. @param {Node[]} items @param {number} total */
-const some = (items, total) =>
-  h(
+/**
+ * Lists items, and says how many more there are.
+ * @param {Node[]} items @param {number} total @param {string} [href] The page that has them all.
+ */
+export function some(items, total, href) {
+  const rest = `and ${count(total - items.length)} more`;
+  return h(
     "div",
     "items",
     ...items,
-    total > items.length && h("span", "muted", `and ${count(total - items.length)} more`),
+    total > items.length && (href ? h("a", { href }, rest) : h("span", "muted", rest)),
     total === 0 && h("span", "muted", "None"),
   );
-
-/** @param {PageContext} context */
-export function leasesPage({ session, signal }) {
-  let [offset, pageLength] = [0, 0];
-  /** @param {number} pages */
-  const turn = (pages) => {
-    offset = Math.max(0, offset + pages * pageLength);
-    refresh();
-  };
-  const { element, refresh } = live(3000, signal, async () => {
-    let page = await call("leases", { offset }, signal);
-    if (offset > 0 && !page.leases.length) {
-      offset = 0;
-      page = await call("leases", { offset }, signal);
-    }
-    pageLength = page.page_len;
-    if (!page.count)
-      return [card("", empty("No leases", "A lease makes keys expire unless a client renews it."))];
-    const rows = page.leases.map((lease) => [
-      h("span", "mono nowrap", lease.id),
-      some(
-        // The server sends only the first 1,024 bytes of a key, which may name another key.
-        lease.keys
-          .map(atob)
-          .map((key) => (key.length < 1024 ? keyLink(key) : h("span", "muted", "A long key"))),
-        lease.key_count,
-      ),
-      duration(lease.granted_ttl),
-      lease.ttl === null
-        ? "Unknown"
-        : h("div", "", duration(lease.ttl), meter(lease.ttl / lease.granted_ttl)),
-    ]);
-    const end = offset + rows.length;
-    const [back, forward] = [button("Previous", () => turn(-1)), button("Next", () => turn(1))];
-    [back.disabled, forward.disabled] = [offset === 0, end >= page.count];
-    return [
-      card(plural(page.count, "lease"), table(["ID", "Keys", "#Granted", "#Remaining"], rows)),
-      page.count > pageLength &&
-        h(
-          "div",
-          "actions",
-          back,
-          forward,
-          h("span", "muted", `${count(offset + 1)} to ${count(end)}`),
-        ),
-    ];
-  });
-  const scope = session.is_root
-    ? "All leases of the cluster."
-    : "The leases whose keys you may all read.";
-  return [heading("Leases", scope), element];
 }
 
 /** @param {Watcher[]} watchers */

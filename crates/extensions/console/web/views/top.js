@@ -1,4 +1,4 @@
-// The busiest prefixes, users, clients and calls, as in `etcdctl endpoint top`.
+// The busiest prefixes, users, clients, connections and calls, as in `etcdctl endpoint top`.
 
 import { call } from "../api.js";
 import { card, choice, empty, h, heading, live, meter, note, table } from "../dom.js";
@@ -93,6 +93,7 @@ export function topPage({ signal }) {
         "pairs",
         list("Prefixes", top.prefixes),
         list("Clients", top.clients),
+        list("Connections", top.connections),
         list("Users", top.users),
         list("Calls", top.methods),
         top.members.length > 1 && list("Members", top.members),

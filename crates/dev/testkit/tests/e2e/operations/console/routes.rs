@@ -80,25 +80,21 @@ fn users_see_and_change_only_what_their_roles_allow() {
     }
     let server = Server::builder(own::etcd()).args(&FLAGS).start().unwrap();
     let etcdctl = server.etcdctl(own::etcdctl());
+    let mut leases = Vec::new();
     for keys in [&["/app/key"][..], &["/app/shared", "/private/key"], &[]] {
         let grant = etcdctl.ok(&["lease", "grant", "600"]);
+        let lease = grant.split(' ').nth(1).unwrap();
         for key in keys {
-            etcdctl.ok(&[
-                "put",
-                key,
-                "old",
-                "--lease",
-                grant.split(' ').nth(1).unwrap(),
-            ]);
+            etcdctl.ok(&["put", key, "old", "--lease", lease]);
         }
+        leases.push(json!({ "id": lease }));
     }
     etcdctl.ok(&["put", "/registry/secrets/a", "hunter2"]);
     enable_auth(&etcdctl);
     let anonymous = Api::new(&server);
     let ann = anonymous.signed_in("ann");
     let root = anonymous.signed_in("root");
-    let routes =
-        "overview children search value history changes put delete leases watchers top access";
+    let routes = "overview children search value history changes put delete lease leases watchers top access";
     for route in routes.split(' ') {
         assert_eq!(anonymous.status(route, json!({})), 401, "{route}");
     }
@@ -127,6 +123,12 @@ fn users_see_and_change_only_what_their_roles_allow() {
     );
     assert_eq!(ann.ok("leases", json!({}))["count"], 1);
     assert_eq!(root.ok("leases", json!({}))["count"], 3);
+    let key_counts = |api: &Api| -> serde_json::Value {
+        let count = |lease| api.ok("lease", lease)["lease"]["key_count"].clone();
+        leases.iter().cloned().map(count).collect()
+    };
+    assert_eq!(key_counts(&ann), json!([1, null, null]));
+    assert_eq!(key_counts(&root), json!([1, 2, 0]));
     assert!(
         !root.ok("access", json!({})).to_string().contains("$2"),
         "no password hash"
