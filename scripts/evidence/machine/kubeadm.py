@@ -80,7 +80,7 @@ def replace_pod(node: Guest, script: str, is_stele: bool) -> None:
     node.run(script)
     new = node.wait_for(f"{MEMBER} | grep -v '^{old} '")
     # etcd would reject this flag.
-    expect(("--act-as-release=3.6" in new) == is_stele, f"the wrong server runs: {new}")
+    expect(("--act-as-release=auto" in new) == is_stele, f"the wrong server runs: {new}")
     node.wait_for(with_etcdctl("etcdctl endpoint health --cluster"))
     expect(node.run(f"stat --format=%a {MANIFEST}") == "600", "the manifest's mode has changed")
 

@@ -592,7 +592,10 @@ impl Server {
                 command.env_remove(&name);
             }
         }
+        // The host may have a release file of its own.
+        let release_file = self.home.path().join("act-as-release");
         command
+            .env("STELE_RELEASE_FILE", release_file)
             .arg("--name=m1")
             .arg(format!("--data-dir={}", self.dir.display()))
             .arg(format!("--listen-client-urls={}", self.listen_url()))

@@ -4,7 +4,7 @@ mod datascale;
 mod http;
 mod load;
 mod memory;
-mod migration;
+pub(super) mod migration;
 mod perf;
 
 use std::io::Write as _;

@@ -53,7 +53,7 @@ pub fn assert_migration_keeps_the_mode(generated: &str) {
             fs::read_to_string(&manifest).unwrap()
         };
         let migrated = run("crictl pull");
-        assert!(migrated.contains("- --act-as-release=3."), "{migrated}");
+        assert!(migrated.contains("- --act-as-release=auto"), "{migrated}");
         assert_eq!(run("mv /etc/kubernetes/manifests/.etcd.yaml"), original);
     }
 }

@@ -74,13 +74,25 @@ impl Access {
         with_scheme(endpoint, self.tls.is_some())
     }
 
+    /// Returns a client for only this endpoint.
+    pub fn at(&self, endpoint: &str) -> Result<Client, Error> {
+        self.client.at(endpoint)
+    }
+
+    /// Runs a call to `endpoint` until it completes or the connection fails.
+    pub async fn call<T>(
+        &self,
+        endpoint: &str,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.failures.abort(&[endpoint.to_owned()], call).await
+    }
+
     /// Connects to an endpoint and requests its status.
     pub async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
-        let client = self.client.at(endpoint)?;
-        let endpoints = [endpoint.to_owned()];
-        let status = client.status(StatusRequest {});
+        let client = self.at(endpoint)?;
         Ok(Connection {
-            status: self.failures.abort(&endpoints, status).await?,
+            status: self.call(endpoint, client.status(StatusRequest {})).await?,
             endpoint: endpoint.to_owned(),
             client,
         })

@@ -73,7 +73,8 @@ impl Inspector {
             },
             rejected_by_etcd: own.rejected_by_etcd(),
         });
-        (own.into_iter().chain([authorities]))
+        own.into_iter()
+            .chain([authorities])
             .filter(|one| one.acceptance != Acceptance::Accepted || one.rejected_by_etcd.is_some())
     }
 
@@ -133,7 +134,7 @@ impl Inspector {
 }
 
 /// Returns the chain at a URL, and the URL's host.
-async fn fetch(url: &str) -> Result<(Chain, String), NotPresented> {
+pub async fn fetch(url: &str) -> Result<(Chain, String), NotPresented> {
     let endpoint = Endpoint::parse(url);
     let name = endpoint.server_name();
     let host = go_compat::split_host_port(&name).map_or(&*name, |(host, _)| host);

@@ -134,7 +134,9 @@ impl Build {
 
     /// Reads a member's build from its metrics.
     pub fn from_metrics(metrics: &str) -> Option<Self> {
-        let labels = (metrics.lines()).find_map(|line| line.strip_prefix("stele_build_info{"))?;
+        let labels = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("stele_build_info{"))?;
         let label = |name: &str| {
             let value = labels
                 .split(',')

@@ -150,7 +150,9 @@ async fn round(
             return Ok(History::Diverged(evidence));
         }
     }
-    if let Some(hasher) = hasher.filter(|_| hashing.len() > 1) {
+    if let Some(hasher) = hasher
+        && hashing.len() > 1
+    {
         // If an idle cluster was compacted at its last revision, only 0 (the latest) yields a fresh
         // hash: older releases reject that number, and newer ones may return a remembered hash.
         let is_idle = may_use_latest && after.iter().all(|current| *current == revision);

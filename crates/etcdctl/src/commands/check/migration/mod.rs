@@ -3,8 +3,8 @@
 //! `survey` collects the [`facts`] with read-only requests. `findings` judges them, `plan` derives
 //! the steps, and `report` prints both; these three do no I/O.
 
-mod access;
-mod certificates;
+pub(in crate::commands) mod access;
+pub(in crate::commands) mod certificates;
 mod facts;
 mod findings;
 mod history;

@@ -10,12 +10,14 @@ pub struct Plan {
     /// The names of the members that still run etcd, in the order of their replacement.
     pub order: Vec<String>,
     pub steps: Vec<Step>,
-    /// Where to set `flags`. Empty if there are none, or if no member remains to be replaced.
+    /// Where to set `flags`. Empty if the release needs no setting, or if no member remains to be replaced.
     pub settings: String,
     /// How to return to the old binary.
     pub rollback: String,
     /// How to complete the migration.
     pub finish: String,
+    /// The shell command that completes it on one member. Empty if there is nothing to do.
+    pub finish_command: String,
 }
 
 #[derive(Clone, Debug)]
@@ -24,6 +26,9 @@ pub struct Step {
     /// Shell commands that belong to the step.
     pub commands: Vec<String>,
 }
+
+/// The file in which the Debian package, and the manual's procedure, select `--act-as-release=auto`.
+const RELEASE_FILE: &str = "/etc/stele/act-as-release";
 
 type Running<'a> = (&'a Member, &'a Server);
 
@@ -61,13 +66,18 @@ impl Plan {
         Self {
             order: pending.iter().map(|(m, _)| m.name.clone()).collect(),
             steps,
-            settings: if holds_version && !pending.is_empty() {
+            settings: if version < Release::OWN && !pending.is_empty() {
                 settings(version)
             } else {
                 String::new()
             },
             rollback: rollback(version),
-            finish: finish(version, flag.as_deref()) + &unstarted(cluster, version),
+            finish: unstarted(cluster, version) + &finish(version),
+            finish_command: if holds_version {
+                format!("rm -f {RELEASE_FILE} && systemctl restart etcd")
+            } else {
+                String::new()
+            },
             flags,
         }
     }
@@ -75,10 +85,16 @@ impl Plan {
 
 /// Says where to set `--act-as-release`.
 fn settings(release: Release) -> String {
+    if release < Release::ROLLBACK {
+        return format!(
+            "A member that has {RELEASE_FILE}, which the Debian package writes, refuses data of \
+             {release}. Remove that file first."
+        );
+    }
     format!(
-        "Set the new flag in one place only. The variable ETCD_ACT_AS_RELEASE beside the flag is \
-         fatal. If a member has a configuration file, write `act-as-release: \"{release}\"` into \
-         that file."
+        "A member that has `auto` in {RELEASE_FILE}, which the Debian package writes, needs no \
+         flag. Otherwise, set the flag in one place only: the variable ETCD_ACT_AS_RELEASE beside it \
+         is fatal."
     )
 }
 
@@ -194,15 +210,15 @@ fn unstarted(cluster: &Cluster, version: Release) -> String {
         .find(|member| member.server().is_none());
     match waiting.filter(|_| version < Release::OWN) {
         Some(member) => format!(
-            " Learner {} has not started, and holds the cluster version until you start it with \
-             Stele or remove it.",
+            "Learner {} has not started, and holds the cluster version until you start it with \
+             Stele or remove it. ",
             member.name
         ),
         None => String::new(),
     }
 }
 
-fn finish(version: Release, flag: Option<&str>) -> String {
+fn finish(version: Release) -> String {
     let own = Release::OWN;
     let clients = if version < Release::LOGIN_FOR_LISTS {
         " Before that, update clients that list the members without a login or need the JSON API \
@@ -212,13 +228,17 @@ fn finish(version: Release, flag: Option<&str>) -> String {
     } else {
         ""
     };
-    match flag {
-        Some(flag) => format!(
-            "Once all members run Stele, remove {flag} and restart them one at a time. The cluster \
-             version then rises to {own}, and etcd {version} no longer starts.{clients}"
-        ),
-        None if version == own => "No further step is needed.".to_owned(),
-        None => format!("The cluster version rises to {own} after the last member is replaced."),
+    if version == own {
+        "No further step is needed.".to_owned()
+    } else if version < Release::ROLLBACK {
+        format!("The cluster version rises to {own} after the last member is replaced.")
+    } else {
+        format!(
+            "Once all members run Stele, you can let the cluster version rise to {own}, after which \
+             etcd {version} no longer starts.{clients} On one member at a time, remove \
+             --act-as-release wherever you have set it, run this as root, and wait until all \
+             members are healthy:"
+        )
     }
 }
 

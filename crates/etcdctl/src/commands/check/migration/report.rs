@@ -142,6 +142,9 @@ fn print_plan(lines: &mut Lines, plan: &Plan, cluster: &Cluster) {
     paragraph(lines, "Settings:   ", &plan.settings);
     paragraph(lines, "To go back: ", &plan.rollback);
     paragraph(lines, "To finish:  ", &plan.finish);
+    if !plan.finish_command.is_empty() {
+        lines.line(format_args!("              {}", plan.finish_command));
+    }
 }
 
 fn member_table(cluster: &Cluster) -> cli::Table {
@@ -266,6 +269,7 @@ impl JsonFields for Plan {
         object.field("settings", &self.settings);
         object.always("rollback", &self.rollback);
         object.always("finish", &self.finish);
+        object.field("finish_command", &self.finish_command);
     }
 }
 

@@ -199,11 +199,12 @@ fn an_unfinished_downgrade_needs_restarts_and_not_patience() {
 }
 
 #[test]
-fn the_plan_names_every_flag_for_a_configuration_file_and_repeats_the_check() {
+fn the_plan_names_the_release_file_and_repeats_the_check() {
     for (release, has_flag) in [(Release(3, 5), true), (Release::OWN, false)] {
         let plan = judge(release, |_| {}).plan.unwrap();
-        let expected = "write `act-as-release: \"3.5\"` into that file";
-        assert_eq!(plan.settings.contains(expected), has_flag);
+        for text in [&plan.settings, &plan.finish_command] {
+            assert_eq!(text.contains("/etc/stele/act-as-release"), has_flag);
+        }
         assert_eq!(plan.flags.len(), usize::from(has_flag));
         let steps = plan.steps.iter();
         let repeats = steps.filter(|step| step.text.contains("run this check again"));

@@ -3,6 +3,7 @@
 //! `STELE_ETCD_3_2` and so on select another build of a release, such as a different patch.
 
 mod auth;
+mod auto;
 mod clients;
 mod permissions;
 mod requests;

@@ -213,8 +213,7 @@ fn the_text_report_has_the_verdict_and_the_steps() {
         "2. Restart m1 with the old binary and --enable-v2=false",
         "3. Stop m1, check that it has no v2 keys, and start Stele with the same flags plus \
          --act-as-release=3.3.",
-        "Set the new flag in one place only",
-        "write `act-as-release: \"3.3\"` into that file",
+        "set the flag in one place only",
         "Wait until it is healthy, and then run this check again.",
         &health,
         "To go back:",

@@ -9,8 +9,7 @@ use super::page::{self, scripts};
 pub const FROM_ETCD: &str = "docs/migrating/from-etcd.md";
 const KUBEADM: &str = "docs/migrating/kubeadm.md";
 
-/// The setting that the procedures add exactly once, as a variable and as a flag.
-const VARIABLE: &str = "ETCD_ACT_AS_RELEASE=";
+/// The setting that the kubeadm procedure adds exactly once.
 const FLAG: &str = "--act-as-release=";
 
 /// Runs a block that restarts a member on each host in turn, twice on the first.
@@ -31,10 +30,6 @@ fn start(version: Version, etcd: &std::path::Path) -> Hosts {
 fn replace(hosts: &mut Hosts, version: Version) {
     let [_, replace, check] = scripts(FROM_ETCD, "replace-the-members");
     roll(hosts, &replace);
-    for host in hosts.all() {
-        let settings = hosts.read(host, "etc/default/etcd");
-        assert_eq!(settings.matches(VARIABLE).count(), 1, "{settings}");
-    }
     hosts.eventually(1, &check, "All members already run Stele.");
     hosts.wait_for_cluster_version(version.minor());
     hosts.eventually(1, "stele/etcdctl put written-by-2 stele", "OK");
@@ -46,8 +41,6 @@ fn roll_back(hosts: &mut Hosts, version: Version) {
     for host in hosts.all() {
         let server = format!("\"etcdserver\":\"{}\"", version.release());
         hosts.wait_for_http(host, "/version", &server);
-        let settings = hosts.read(host, "etc/default/etcd");
-        assert!(!settings.contains(VARIABLE));
         let endpoint = hosts.endpoint(host);
         let get = format!("ETCDCTL_ENDPOINTS={endpoint} stele/etcdctl get --prefix written-by");
         hosts.eventually(host, &get, "written-by\netcd\nwritten-by-2\nstele\n");
@@ -89,7 +82,7 @@ fn members_are_replaced_and_rolled_back() {
 fn a_finished_migration_is_downgraded_twice_and_rolled_back() {
     let version = Version::V35;
     let mut hosts = start(version, &need!(interop::etcd(version)));
-    let [wait, replace_block, _] = scripts(FROM_ETCD, "replace-the-members");
+    let [wait, replace_block, check] = scripts(FROM_ETCD, "replace-the-members");
     let [finish] = scripts(FROM_ETCD, "finish-the-migration");
     let [restore_binaries] = scripts(FROM_ETCD, "roll-back");
     let [
@@ -99,10 +92,13 @@ fn a_finished_migration_is_downgraded_twice_and_rolled_back() {
         second_downgrade,
     ] = scripts(FROM_ETCD, "after-the-cluster-version-has-risen");
     replace(&mut hosts, version);
-    roll(&mut hosts, &finish);
+    let report = hosts.ok(1, &check);
+    let printed = report.lines().last().unwrap().trim();
+    assert_eq!(printed, finish.trim());
+    roll(&mut hosts, printed);
     hosts.wait_for_cluster_version("3.7");
 
-    // A late repetition must not bring the flag back, with which Stele would no longer start.
+    // A late repetition must leave the member running.
     hosts.ok(1, &replace_block);
     hosts.ok(1, &wait);
     hosts.ok(1, &restore_binaries);

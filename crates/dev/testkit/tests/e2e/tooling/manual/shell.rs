@@ -52,6 +52,7 @@ impl Shell {
             .env("PATH", format!("{}:{SYSTEM_PATH}", bin.display()))
             .env("HOME", &work)
             .env("LC_ALL", "C")
+            .env("STELE_RELEASE_FILE", work.join("act-as-release"))
             .env("MANUAL_ETCD", own::etcd())
             .env("MANUAL_ETCDCTL", own::etcdctl())
             .env("MANUAL_CLIENT_PORT", client_port.number().to_string())

@@ -52,12 +52,9 @@ impl Trial {
         }
     }
 
-    /// The steps of a section, with this cluster's addresses and release in place of the page's.
+    /// The steps of a section, with this cluster's addresses in place of the page's.
     fn steps(&self, anchor: &str) -> Vec<Step> {
-        let release = format!("--act-as-release={}", self.version.minor());
-        let localize = |text: &mut String| {
-            *text = (text.replace("--act-as-release=3.6", &release)).replace("10.0.0.", "127.0.0.");
-        };
+        let localize = |text: &mut String| *text = text.replace("10.0.0.", "127.0.0.");
         let mut steps = page::steps(&cache::workspace().join(TRY), Some(anchor));
         for step in &mut steps {
             localize(&mut step.command);
@@ -94,7 +91,9 @@ fn the_trial_runs_as_printed_and_leaves_the_cluster_unchanged() {
     run::attempts(|| {
         let mut trial = Trial::start(version, &etcd);
         // `snapshot save` prints the storage version, which follows the cluster version.
-        (trial.hosts).wait_for_http(1, "/version", r#""storage":"3.6.0""#);
+        trial
+            .hosts
+            .wait_for_http(1, "/version", r#""storage":"3.6.0""#);
         trial.follow("step-1-check-the-running-cluster")?;
         trial.follow("step-2-run-stele-on-a-snapshot")?;
         trial.follow("add-the-learner")?;
