@@ -34,9 +34,6 @@ initialClusterState: new
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Services and policies select pods by fullnameOverride too. Set both for each alias of this chart in a parent chart.
-selectByName: false
-
 # A plain upgrade cannot change these. The manual has a procedure for growing the volumes.
 persistence:
   # Twice the quota, which defaults to 2 GiB, plus the WAL.

@@ -1,8 +1,3 @@
-{{/*
-`helm upgrade --reuse-values` keeps the defaults of the installed chart, so a value that an earlier chart lacked may be
-missing. Write `(.Values.auth).secretName`, and let a missing value act as the default.
-*/}}
-
 {{/* The name of the StatefulSet. Kubernetes derives a label from it that leaves room for 52 characters. */}}
 {{- define "stele.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-stele" .Release.Name) (regexMatch "stele|etcd" .Release.Name) -}}
@@ -18,9 +13,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* The selector of everything else that refers to the pods. */}}
 {{- define "stele.podSelector" -}}
 {{ include "stele.selector" . }}
-{{- if .Values.selectByName }}
 stele/cluster: {{ include "stele.name" . | quote }}
-{{- end }}
 {{- end -}}
 
 {{/* The selector of the pods of `helm test`. Their different name keeps them out of the selectors above. */}}
@@ -79,14 +72,14 @@ true
 {{- define "stele.serviceAccountName" -}}
 {{- if .Values.serviceAccountName -}}
 {{ .Values.serviceAccountName }}
-{{- else if (.Values.serviceAccount).create -}}
+{{- else if .Values.serviceAccount.create -}}
 {{ include "stele.name" . }}
 {{- end -}}
 {{- end -}}
 
 {{/* A pod in maintenance never becomes ready, so a rolling update would stop one member and then stall. */}}
 {{- define "stele.updateStrategy" -}}
-{{- if .Values.maintenance }}OnDelete{{ else }}{{ .Values.updateStrategy | default "RollingUpdate" }}{{ end -}}
+{{- if .Values.maintenance }}OnDelete{{ else }}{{ .Values.updateStrategy }}{{ end -}}
 {{- end -}}
 
 {{/*
@@ -95,7 +88,7 @@ new connections. The image has no `sleep` program, and Kubernetes rejects its ow
 */}}
 {{- define "stele.shutdownDelay" -}}
 {{- if and (ge (int .Values.replicas) 3) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) -}}
-{{ hasKey .Values "shutdownDelaySeconds" | ternary .Values.shutdownDelaySeconds 5 | int }}
+{{ int .Values.shutdownDelaySeconds }}
 {{- else -}}
 0
 {{- end -}}
@@ -164,7 +157,7 @@ certificates unless it has users.
 {{- $generated := print (include "stele.name" .) "-server" -}}
 {{- $hasGeneratedCa := not (empty (lookup "v1" "Secret" .Release.Namespace (print $generated "-ca"))) -}}
 {{- /* An upgrade without --reuse-values loses the values that it does not repeat. */ -}}
-{{- if and (has "--initial-auth-file=/etc/etcd/auth/auth.yaml" $installed.flags) (not (.Values.auth).secretName) -}}
+{{- if and (has "--initial-auth-file=/etc/etcd/auth/auth.yaml" $installed.flags) (not .Values.auth.secretName) -}}
 {{- fail (print "the running members have an auth file; keep auth.secretName, or " $choose) -}}
 {{- else if and $installed.secretName $tls.clientCertAuth (not (has "--client-cert-auth" $installed.flags)) -}}
 {{- fail (print "the running members accept clients without a certificate; keep tls.client.clientCertAuth=false, or " $choose) -}}
@@ -173,7 +166,7 @@ certificates unless it has users.
 {{- fail (printf "a generated CA would replace that of the Secret %s; keep tls.client.secretName or tls.client.issuerRef, or %s" $installed.secretName $choose) -}}
 {{- else if $installed.flags -}}
 {{- $isEnabled = not (empty $installed.secretName) -}}
-{{- else if (.Values.auth).secretName -}}
+{{- else if .Values.auth.secretName -}}
 {{- /* An uninstalled release leaves its generated certificates, and its clients use them. */ -}}
 {{- $isEnabled = $hasGeneratedCa -}}
 {{- else if or .Release.IsUpgrade (not $peer.enabled) $peer.secretName $peer.issuerRef -}}
@@ -245,7 +238,7 @@ Require a certificate for this cluster's names instead. That is only as strict a
 - --client-cert-auth
 {{- end }}
 {{- end }}
-{{- if (.Values.auth).secretName }}
+{{- if .Values.auth.secretName }}
 - --initial-auth-file=/etc/etcd/auth/auth.yaml
 {{- end }}
 - --auto-compaction-mode={{ .Values.compaction.mode }}
@@ -263,7 +256,7 @@ Require a certificate for this cluster's names instead. That is only as strict a
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if (.Values.auditLog).enabled }}
+{{- if .Values.auditLog.enabled }}
 - --audit-log=stdout
 {{- if .Values.auditLog.reads }}
 - --audit-log-reads

@@ -1,12 +1,3 @@
-{{- if .Values.selectByName }}
-{{- range until (int .Values.replicas) }}
-{{- with (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "stele.name" $) .)).metadata }}
-{{- if not (dig "labels" "stele/cluster" "" .) }}
-{{- fail (printf "the services would lose %s; upgrade without selectByName first, and let all pods restart" .name) }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end -}}
 # For clients: the members that are ready.
 apiVersion: v1
 kind: Service

@@ -8,7 +8,7 @@
 {{- if and (hasPrefix "file:" .Values.backup.url) (not (or .Values.backup.claimName .Values.extraVolumeMounts)) }}
 {{- fail "a file: backup.url needs backup.claimName or extraVolumeMounts, because all members share the directory" }}
 {{- end }}
-{{- if and (.Values.auth).passwordSecrets (not (.Values.auth).secretName) }}
+{{- if and .Values.auth.passwordSecrets (not .Values.auth.secretName) }}
 {{- fail "auth.passwordSecrets needs auth.secretName, without which authentication stays off" }}
 {{- end }}
 {{- $retention := toJson .Values.compaction.retention | trimAll "\"" }}
@@ -41,10 +41,10 @@
 {{- $secrets = append $secrets (dict "name" $secret "volume" (printf "%s-tls" $role) "dir" $role) }}
 {{- end }}
 {{- end }}
-{{- with (.Values.auth).secretName }}
+{{- with .Values.auth.secretName }}
 {{- $secrets = append $secrets (dict "name" . "volume" "auth" "dir" "auth") }}
 {{- end }}
-{{- range $at, $_ := (.Values.auth).passwordSecrets }}
+{{- range $at, $_ := .Values.auth.passwordSecrets }}
 {{- $secrets = append $secrets (dict "name" . "volume" (printf "passwords-%d" $at) "dir" (printf "passwords/%s" .)) }}
 {{- end -}}
 apiVersion: apps/v1
@@ -71,7 +71,7 @@ spec:
     matchLabels: {{- include "stele.selector" . | nindent 6 }}
   template:
     metadata:
-      {{- $labels := set (include "stele.selector" . | fromYaml) "stele/cluster" $name }}
+      {{- $labels := include "stele.podSelector" . | fromYaml }}
       labels: {{- merge $labels .Values.podLabels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}

@@ -9,13 +9,13 @@ a member may have lost its pod in a scale-down. Helm 3 cannot print the logs of 
 {{- $root := first . }}
 {{- $check := last . }}
 {{- $name := include "stele.name" $root }}
-{{- $test := $root.Values.test | default dict }}
+{{- $test := $root.Values.test }}
 {{- $tls := include "stele.clientTlsValues" $root | fromJson }}
 {{- /* The check accepts any user, even an unknown one, so the common name of a certificate suffices. */}}
 {{- $hasCertificate := and $tls.enabled $tls.clientCertAuth }}
 {{- $passwordSecret := $test.passwordSecret }}
 {{- if not (or $passwordSecret $hasCertificate) }}
-{{- $passwordSecret = ($root.Values.auth).secretName }}
+{{- $passwordSecret = $root.Values.auth.secretName }}
 {{- end }}
 {{- $user := $test.user | default "root" }}
 {{- $installed := lookup "apps/v1" "StatefulSet" $root.Release.Namespace $name -}}
@@ -99,7 +99,7 @@ spec:
 {{- $service := printf "%s://%s.%s.svc.%s:2379" $scheme $name .Release.Namespace .Values.clusterDomain }}
 {{- $checks := list (dict "name" "pods" "endpoints" $pods) (dict "name" "members" "endpoints" (list $service)) }}
 
-{{- $test := .Values.test | default dict }}
+{{- $test := .Values.test }}
 {{- $labels := include "stele.testSelector" . | fromYaml }}
 {{- $labels = merge $labels ($test.podLabels | default dict) (.Values.podLabels | default dict) }}
 {{- $labels = omit $labels "stele/cluster" }}

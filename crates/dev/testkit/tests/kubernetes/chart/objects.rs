@@ -354,7 +354,6 @@ fn install_two_aliases(namespace: &Namespace) {
         json!({
             "image": {"repository": "etcd"},
             "fullnameOverride": name,
-            "selectByName": true,
             "tls": without_tls(),
             "networkPolicy": {"enabled": true},
             "monitoring": {"podMonitor": true},

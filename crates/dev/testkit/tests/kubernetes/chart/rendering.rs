@@ -105,6 +105,7 @@ fn mistakes_in_values_are_rejected() {
         ("image.digest=latest", "/image/digest"),
         ("tls.client.enable=true", "'enable'"),
         ("tls.client.clientCertAuth=null", "clientCertAuth"),
+        ("shutdownDelaySeconds=null", "shutdownDelaySeconds"),
         ("tls.client.secretName=mine", "also set enabled"),
         (
             "tls.peer.secretName=a,tls.peer.issuerRef.name=b",
@@ -218,13 +219,12 @@ fn rolling_update_waits_for_dns_if_a_member_can_be_spared() {
     }
 }
 
-/// Older API servers reject the sleep action. `null` stands for reused values that lack the delay.
+/// Older API servers reject the sleep action.
 #[test]
 fn deleted_pod_outlasts_its_endpoint_if_kubernetes_can_wait() {
     let tools = need!(Tools::install());
     for (version, values, delay) in [
         ("1.30.0-eks-1", json!({}), Some(5)),
-        ("1.34.0", json!({"shutdownDelaySeconds": null}), Some(5)),
         ("1.34.0", json!({"shutdownDelaySeconds": 60}), Some(60)),
         ("1.34.0", json!({"shutdownDelaySeconds": 0}), None),
         ("1.34.0", json!({"replicas": 2}), None),
@@ -254,13 +254,10 @@ fn change_of_prefix_limits_restarts_no_pod() {
     assert!(!some.contains("subPath:"), "{some}");
 }
 
-/// A release that sets these flags itself may predate the values, which `null` removes.
 #[test]
 fn audit_log_and_prefix_limits_can_come_from_extra_arguments() {
     let tools = need!(Tools::install());
     let values = json!({
-        "auditLog": null,
-        "prefixLimits": null,
         "extraArgs": ["--audit-log=/audit/log", "--prefix-limits-file=/limits/file"],
         "extraVolumes": [{"name": "prefix-limits", "configMap": {"name": "etcd-prefix-limits"}}],
         "extraVolumeMounts": [{"name": "prefix-limits", "mountPath": "/limits"}],

@@ -1,4 +1,4 @@
-//! A release of the first published chart, whose archive must never change, under today's chart.
+//! The upgrade from the chart of the last Stele release.
 
 use std::fs;
 
@@ -15,12 +15,23 @@ const UPGRADE: &str = "helm upgrade etcd packaging/helm/stele --reuse-values";
 const WAIT: &str = "kubectl rollout status statefulset/etcd";
 const POD_IDS: &str = "kubectl get pods -o 'jsonpath={.items[*].metadata.uid}'";
 const STATEFUL_SET: &str = "/apis/apps/v1/namespaces/default/statefulsets/etcd";
-/// Prints what an upgrade must keep, besides the pods' specification.
+/// Prints what an upgrade must keep, besides the pods' containers and volumes.
 const IDENTITY: &str = "kubectl get service/etcd service/etcd-members statefulset/etcd pdb/etcd secret/etcd-peer \
-    -o 'jsonpath={range .items[*]}{.metadata.uid}{.spec.selector}{.spec.ports}{.data}{end}'";
+    -o 'jsonpath={range .items[*]}{.metadata.uid}{.spec.clusterIP}{.spec.ports}{.data}{end}'";
 
-fn pod_spec(runner: &Runner) -> Value {
-    runner.api.get(STATEFUL_SET)["spec"]["template"]["spec"].take()
+fn pod_template(runner: &Runner) -> Value {
+    runner.api.get(STATEFUL_SET)["spec"]["template"].take()
+}
+
+/// The services change before the pods restart, so they must still select the running ones.
+fn assert_services_select(runner: &Runner, pod: &Value) {
+    for name in ["etcd", "etcd-members"] {
+        let path = format!("/api/v1/namespaces/default/services/{name}");
+        let service = runner.api.get(&path);
+        for (label, value) in service["spec"]["selector"].as_object().unwrap() {
+            assert_eq!(pod["metadata"]["labels"][label], *value, "{name}");
+        }
+    }
 }
 
 fn install_released_chart(runner: &Runner) {
@@ -28,7 +39,7 @@ fn install_released_chart(runner: &Runner) {
     runner
         .api
         .create("/apis/storage.k8s.io/v1/storageclasses", &class);
-    let archive = include_bytes!("../released-d9a31e99.tgz");
+    let archive = include_bytes!("../released-0.1.2.tgz");
     fs::write(runner.api.home().join("old.tgz"), archive).unwrap();
     let values = "persistence.storageClass=growing,serviceAccountName=mine,podLabels.team=storage";
     runner
@@ -55,29 +66,27 @@ fn released_chart_upgrades_in_place_and_grows_its_volumes() {
         install_released_chart(&runner);
         let members = wait_for_voters(&runner, 3);
         let identity = retry(&runner, IDENTITY);
-        // The pods get today's image, and the shutdown delay although the reused values lack it.
-        let mut spec = pod_spec(&runner);
-        let image = &mut spec["containers"][0]["image"];
+        // The pods get today's image.
+        let mut pod = pod_template(&runner);
+        let image = &mut pod["spec"]["containers"][0]["image"];
         let (released, _) = image.as_str().unwrap().rsplit_once("-stele.").unwrap();
         *image = format!("{released}-stele.{}", env!("CARGO_PKG_VERSION")).into();
-        spec["terminationGracePeriodSeconds"] = 35.into();
-        spec["containers"][0]["lifecycle"] = json!({"preStop": {"sleep": {"seconds": 5}}});
         let load = Load::start();
 
-        let narrow = format!("{UPGRADE} --set selectByName=true");
-        let too_early = runner.shell(&narrow).err();
-        assert!(too_early.contains("would lose etcd-0"), "{too_early}");
         runner.shell(UPGRADE).ok();
+        assert_services_select(&runner, &pod);
         retry(&runner, WAIT);
         assert_eq!(retry(&runner, IDENTITY), identity);
-        assert_eq!(pod_spec(&runner), spec);
+        let upgraded = pod_template(&runner);
+        for field in ["containers", "volumes", "securityContext"] {
+            assert_eq!(upgraded["spec"][field], pod["spec"][field]);
+        }
 
         let pods = retry(&runner, POD_IDS);
         grow_volumes(&runner);
-        // The reused values lack the defaults of everything that is set here.
         let values =
             "updateStrategy=OnDelete,networkPolicy.enabled=true,serviceAccount.create=true";
-        let notes = runner.shell(&format!("{narrow} --set {values}")).ok();
+        let notes = runner.shell(&format!("{UPGRADE} --set {values}")).ok();
         for command in notes.lines().filter(|line| line.starts_with("  kubectl ")) {
             retry(&runner, command);
         }
