@@ -1,4 +1,5 @@
-//! `etcdutl`: inspects and modifies snapshots and the data directories of stopped members.
+//! `etcdutl`: inspects and modifies snapshots and the data directories of stopped members, and
+//! writes the certificates and settings of a new cluster.
 //!
 //! The operations ([`status()`], [`Restore`], [`hash_kv`], [`defragment`], [`migrate()`]) are
 //! independent of the command line; `commands` adds flag parsing and output formats. An operation
@@ -26,6 +27,7 @@ mod prune;
 pub mod recover;
 mod restore;
 pub mod restrictions;
+mod setup;
 mod snapshot_file;
 mod status;
 

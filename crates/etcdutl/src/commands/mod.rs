@@ -13,6 +13,7 @@ mod migrate_v2;
 mod print;
 mod recover;
 mod restore;
+mod setup;
 mod status;
 mod version;
 
@@ -42,7 +43,7 @@ pub fn program() -> Program {
     );
     let root = Command::new(
         "etcdutl",
-        "Works offline on the data directories, snapshots and backups of Stele and etcd.",
+        "Works offline on the data directories, snapshots, backups and certificates of Stele and etcd.",
     )
     .shared_flag(&TIMEOUT)
     .shared_flag(&print::WRITE_OUT)
@@ -58,7 +59,9 @@ pub fn program() -> Program {
     .command(recover::command())
     .command(check::command())
     .command(dump::command())
-    .command(bbolt::command());
+    .command(bbolt::command())
+    .command(setup::init::command())
+    .command(setup::cert::command());
     let mut program = Program::new(root, Layout::default());
     program.echo = Echo::Error;
     program

@@ -14,7 +14,7 @@ mod service_user;
 mod set_aside;
 mod source;
 pub(crate) mod undo;
-mod words;
+pub(crate) mod words;
 
 use backend::Position;
 pub use data_dir::recovery::Method;
@@ -77,7 +77,9 @@ impl Recovery {
         // A repeated command must recognize its own result.
         let is_included = |end: &&BackupEnd| {
             !survivors.is_empty()
-                && (survivors.iter()).all(|it| origin::was_recovered_from(it, end))
+                && survivors
+                    .iter()
+                    .all(|it| origin::was_recovered_from(it, end))
         };
         let offered = backup.as_ref().filter(|end| !is_included(end));
         let compared = offered.filter(|end| !end.supersedes_directories);
@@ -158,7 +160,8 @@ impl Recovery {
     /// Returns a revision that the recovered cluster reaches.
     fn revision(&self) -> i64 {
         let stored = self.content().map_or(0, Content::revision);
-        (self.restored()).map_or(stored, |end| end.manifest.end.revision)
+        self.restored()
+            .map_or(stored, |end| end.manifest.end.revision)
     }
 
     /// Returns the authentication and the alarms of the recovered cluster.
@@ -169,7 +172,11 @@ impl Recovery {
             login: Login::Password,
             ..Restrictions::default()
         });
-        (readable.map(|end| end.restrictions).or(stored).or(logged)).unwrap_or_default()
+        readable
+            .map(|end| end.restrictions)
+            .or(stored)
+            .or(logged)
+            .unwrap_or_default()
     }
 
     /// Returns whether the recovered cluster accepts learners, which came with release 3.4.

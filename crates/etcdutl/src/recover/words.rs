@@ -6,7 +6,7 @@ use data_dir::DataDir;
 use go_compat::shell_word;
 
 /// Returns a path as one argument of a command.
-pub(super) fn path_word(path: &Path) -> String {
+pub(crate) fn path_word(path: &Path) -> String {
     let path: PathBuf = path.components().collect();
     let text = path.to_string_lossy();
     if text.starts_with('-') {

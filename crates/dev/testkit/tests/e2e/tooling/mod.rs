@@ -3,7 +3,7 @@
 mod attribution;
 mod demo;
 mod guard;
-mod manual;
+pub(crate) mod manual;
 mod package;
 mod profiles;
 mod runner;

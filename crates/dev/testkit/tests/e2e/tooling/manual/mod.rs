@@ -41,15 +41,15 @@ mod migration;
 mod output;
 mod page;
 mod patroni;
+pub(crate) mod printed;
 mod run;
-mod shell;
+pub(crate) mod shell;
 mod trial;
 
 macro_rules! pages {
-    ($($name:ident: $path:literal $(needs $tool:literal)?,)*) => {$(
+    ($($name:ident: $path:literal,)*) => {$(
         #[test]
         fn $name() {
-            $(testkit::need!(shell::require($tool));)?
             run::page($path);
         }
     )*};
@@ -73,6 +73,6 @@ pages! {
     maintenance: "docs/operating/maintenance.md",
     prefix_limits: "docs/operating/prefix-limits.md",
     membership: "docs/operating/membership.md",
-    security: "docs/operating/security.md" needs "openssl",
+    security: "docs/operating/security.md",
     upgrade_downgrade: "docs/operating/upgrade-downgrade.md",
 }
