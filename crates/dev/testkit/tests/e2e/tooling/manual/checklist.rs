@@ -1,92 +1,134 @@
-//! The production checklist, with its commands and its configuration as printed, on three simulated
-//! hosts. The first host is also the administrator's machine.
+//! The production checklist, with its commands as printed, on simulated hosts. The shell's home is
+//! the administrator's machine.
 
 use testkit::ports::Port;
-use testkit::{need, own, s3};
+use testkit::{need, own};
 
 use super::hosts::Hosts;
 use super::page::scripts;
+use super::printed::printed_commands;
 use super::shell;
 
 const PAGE: &str = "docs/operating/checklist.md";
 
-/// Stand-ins for the commands that need root or another machine.
-const STAND_INS: &str = r#"chown() { :; }
-mount() { :; }
-scp() { local host=${3##*.}; cp -r "$2" ~/"host${host%%:*}/${3#*:}"; }"#;
+/// Runs commands on the administrator's machine.
+#[track_caller]
+fn administer(hosts: &mut Hosts, commands: &str) -> String {
+    let commands = format!("cd\n{}", hosts.localize(commands));
+    hosts.shell.ok(&commands)
+}
 
-/// Returns the blocks of a step, with the ports and the backup volume of the simulated hosts.
-fn step<const N: usize>(anchor: &str) -> [String; N] {
-    scripts(PAGE, anchor).map(|block| {
-        block
-            .replace(":2380", ":$MANUAL_PEER_PORT")
-            .replace(":2381", ":$METRICS_PORT")
-            .replace("/mnt/etcd-backups", "$HOME/backups")
-            .replace("systemctl enable etcd\n", "")
-            .replace(" --no-block", "")
-    })
+/// Runs the steps in the output of `etcdutl`, and then waits until `etcdctl status` lists `member`.
+#[track_caller]
+fn follow(hosts: &mut Hosts, output: &str, member: &str) {
+    let commands = printed_commands(output);
+    // A busy machine has findings, such as a slow disk.
+    administer(hosts, commands.strip_suffix("etcdctl status\n").unwrap());
+    hosts.eventually(1, "etcdctl status || true", member);
 }
 
 fn set_up(hosts: &mut Hosts) {
-    let preparation = step::<2>("1-prepare-the-hosts").into_iter();
-    for block in preparation.chain(step::<4>("2-create-the-certificates-and-users")) {
-        hosts.ok(1, &block);
-    }
-    let [configure] = step("3-configure-the-members");
-    let [start] = step("4-start-the-members");
-    for host in hosts.all() {
-        let identity = format!("NAME=m{host} IP=10.0.0.{host}");
-        hosts.ok(host, &configure.replace("NAME=m1 IP=10.0.0.1", &identity));
-        hosts.ok(host, &start);
-    }
+    let [init] = scripts(PAGE, "2-write-the-files");
+    let [install, wait] = scripts(PAGE, "3-start-the-members");
+    let [record] = scripts(PAGE, "4-record-that-the-cluster-exists");
+    let [check] = scripts(PAGE, "5-check-the-cluster");
+    let steps = hosts.localize(&[install, wait, record, check].concat());
+
+    let mount_and_install = "mkdir backups; for n in 1 2 3; do start_single_member $n; done";
+    administer(hosts, mount_and_install);
+    let output = administer(hosts, &init.replace("/mnt/etcd-backups", "$HOME/backups"));
+    assert_eq!(printed_commands(&output), steps);
+    follow(hosts, &output, "m3");
 }
 
 fn check(hosts: &mut Hosts) {
-    let [health, permissions, back_up, verify] = step("5-check-the-cluster");
-    hosts.eventually(1, &health, "Authentication Status: true");
-    // The block ends with a denied write, so its exit code is not 0.
-    let permissions = format!("{{ {permissions}}} 2>&1 | grep -E '^(OK|Error)' | paste -s -d ' '");
-    hosts.eventually(1, &permissions, "OK Error: etcdserver: permission denied");
-    hosts.eventually(1, &back_up, "Restorable");
-    hosts.eventually(2, &verify, "intact");
-    let decrypt = "etcdutl backup verify ~/backups/prod-1 --identity ~/etcd-pki/backup.key";
-    hosts.eventually(1, decrypt, "intact");
+    hosts.eventually(1, "etcdctl auth status", "Authentication Status: true");
+    hosts.eventually(1, "etcdctl put color blue", "OK");
+    hosts.eventually(1, "etcdctl backup now", "Restorable");
+    let verify = "etcdutl backup verify ~/backups/prod-1";
+    hosts.eventually(1, verify, "encrypted pieces");
+    let decrypt = format!("{verify} --identity ~/etcd-cluster/admin/backup.key");
+    hosts.eventually(1, &decrypt, "intact");
 
-    let [ready] = step("6-set-up-monitoring");
-    hosts.eventually(1, &ready, "ok\nok\nok\n");
     let metrics = "curl -sS http://10.0.0.1:$METRICS_PORT/metrics";
     let quota = "etcd_server_quota_backend_bytes 8.589934592e+09";
     hosts.eventually(1, metrics, quota);
-
     // A misspelled variable would only be a warning.
     let (_, warnings) = hosts.run(1, "grep -h 'unrecognized environment variable' ~/*.log");
     assert_eq!(warnings, "");
+
+    for host in 1..=3 {
+        hosts.ok(host, "test ! -e /etc/stele/act-as-release");
+        let kept = "grep -qa kept /var/lib/etcd/default.before-*/member/wal/*.wal";
+        hosts.ok(host, kept);
+        let modes = hosts.ok(host, "stat -c %a /etc/etcd/*.key");
+        assert_eq!(modes, "600\n600\n");
+    }
 }
 
-#[test]
-fn cluster_starts_and_never_forms_again_without_its_data() {
-    need!(shell::require("openssl"));
-    need!(shell::require("curl"));
-    let keygen = need!(s3::tool("age", "age-keygen"));
-    let metrics_port = Port::reserve();
-    let mut hosts = Hosts::install(3, &own::etcd(), &[]);
-    let variable = format!("METRICS_PORT={}", metrics_port.number());
-    let keygen = format!(r#"age-keygen() {{ '{}' "$@"; }}"#, keygen.display());
-    hosts.ok(1, &format!("{STAND_INS}\n{keygen}\n{variable}"));
-    set_up(&mut hosts);
-    check(&mut hosts);
+/// The fourth host begins with the settings of another cluster.
+fn add_member(hosts: &mut Hosts) {
+    let output = administer(hosts, "etcdutl cert issue m4=10.0.0.4");
+    let commands = printed_commands(&output);
+    let install = commands.split_inclusive("done\n").next().unwrap();
+    let refusal = hosts.shell.run(install);
+    assert!(refusal.contains("of another cluster"), "{refusal}");
+    hosts.ok(4, "test ! -e /etc/etcd && rm /etc/default/etcd");
 
+    follow(hosts, &output, "m4");
+    for host in hosts.all() {
+        hosts.ok(host, "grep '^ETCD_INITIAL_CLUSTER=.*m4=' /etc/default/etcd");
+    }
+    hosts.eventually(1, "etcdctl endpoint health", &hosts.endpoint(4));
+
+    // A repeated installation keeps the member's data in place.
+    administer(hosts, install);
+    hosts.ok(4, "test ! -e /var/lib/etcd/default.before-*");
+    hosts.eventually(1, "etcdctl endpoint health", &hosts.endpoint(4));
+}
+
+fn renew(hosts: &mut Hosts) {
+    let output = administer(hosts, "etcdutl cert renew --valid-for 1000d");
+    administer(hosts, &printed_commands(&output));
+    for host in hosts.all() {
+        for port in ["$MANUAL_CLIENT_PORT", "$MANUAL_PEER_PORT"] {
+            let served = format!("openssl s_client -connect 10.0.0.{host}:{port} 2>&1");
+            let lasts_999_days = format!("{served} | openssl x509 -checkend $((999 * 86400))");
+            hosts.eventually(host, &lasts_999_days, "will not expire");
+        }
+    }
+    hosts.eventually(1, "etcdctl put color green", "OK");
+}
+
+/// Without their data and their backups, the members wait only because of the checklist's step 4.
+fn lose_everything(hosts: &mut Hosts) {
     for host in hosts.all() {
         // A graceful stop of the last members could wait for a successor.
         hosts.ok(host, "kill -KILL $(cat etcd.pid); flock etcd.lock true");
         hosts.ok(host, "rm -r /var/lib/etcd/default");
     }
-    hosts.ok(1, "mv ~/backups ~/unmounted; rm ~/*.log");
+    hosts.ok(1, "rm -r ~/backups/prod-1/* ~/*.log");
     for host in hosts.all() {
         hosts.ok(host, "systemctl start etcd");
     }
     for host in hosts.all() {
         let log = format!("cat ~/host{host}-etcd.log");
-        hosts.eventually(host, &log, "mount the backup volume");
+        hosts.eventually(host, &log, "--initial-cluster-state is existing");
     }
+}
+
+#[test]
+fn cluster_starts_grows_and_never_forms_again_without_its_data() {
+    need!(shell::require("openssl"));
+    need!(shell::require("curl"));
+    let metrics_port = Port::reserve();
+    let mut hosts = Hosts::install(4, &own::etcd(), &[]);
+    let variable = format!("METRICS_PORT={}", metrics_port.number());
+    hosts.shell.ok(&variable);
+    hosts.shell.ok(include_str!("checklist.sh"));
+    set_up(&mut hosts);
+    check(&mut hosts);
+    add_member(&mut hosts);
+    renew(&mut hosts);
+    lose_everything(&mut hosts);
 }

@@ -1,0 +1,47 @@
+# shellcheck shell=bash
+# Stand-ins for what the checklist needs root or another machine for. They build on `hosts.sh`.
+
+etcdutl() {
+  local ports=(--client-port "$MANUAL_CLIENT_PORT" --peer-port "$MANUAL_PEER_PORT" --metrics-port "$METRICS_PORT")
+  [ "$1" = init ] || ports=()
+  command etcdutl "$@" "${ports[@]}"
+}
+
+relocate() { sed -E "s#([ =])/(etc|var)/#\1$ROOT/\2/#g" "$@"; }
+
+# ssh root@ADDRESS COMMAND: runs the command in the directory of the host with that address.
+ssh() (
+  export ROOT=$HOME/host${1##*.}
+  export STELE_RELEASE_FILE=$ROOT/etc/stele/act-as-release
+  export -f relocate sh install chown runuser systemctl launch halt is_running run_etcd
+  cd "$ROOT" && bash -c "$(relocate <<<"$2")"
+)
+
+sh() { relocate -i "$1" "${1%/*}/etcd.env" && bash "$1"; }
+
+install() {
+  [ "$1" != -o ] || shift 4
+  command install "$@"
+}
+
+chown() { :; }
+
+runuser() { "${@:4}"; }
+
+systemctl() {
+  [ "$1" != enable ] || return 0
+  halt etcd
+  [ "$1" = stop ] || launch etcd run_etcd
+}
+
+# start_single_member N: leaves a host as the Debian package does.
+start_single_member() (
+  ROOT=$HOME/host$1
+  rm "$ROOT/etc/default/etcd"
+  mkdir "$ROOT/etc/stele"
+  echo auto >"$ROOT/etc/stele/act-as-release"
+  local client=http://127.0.0.$1:$MANUAL_CLIENT_PORT
+  launch etcd etcd --data-dir "$ROOT/var/lib/etcd/default" --listen-client-urls "$client" \
+    --listen-peer-urls "http://127.0.0.$1:$MANUAL_PEER_PORT"
+  until ETCDCTL_ENDPOINTS=$client etcdctl put kept value; do sleep 0.1; done
+)
