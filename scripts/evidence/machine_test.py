@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import page
-from machine import chart, debian, engines, host, kubeadm, storage
+from machine import chart, checklist, debian, engines, host, kubeadm, storage
 from machine.artifacts import Artifacts
 
 EVIDENCE = host.REPOSITORY / "docs/reference/evidence.md"
@@ -52,6 +52,7 @@ SUITES = [
     Suite("memory", storage.memory_limit),
     Suite("docker", partial(engines.containers, engine="docker")),
     Suite("podman", partial(engines.containers, engine="podman")),
+    Suite("checklist", checklist.checklist, guests=3),
     Suite("kubeadm", kubeadm.kubeadm, guests=3),
     Suite("chart", chart.chart, guests=3),
 ]

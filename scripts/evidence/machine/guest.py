@@ -39,6 +39,18 @@ def share(files: dict[str, Path]) -> None:
     host.run("mkdir -p shared && mke2fs -q -t ext4 -O ^has_journal -d shared shared.img 2G && rm -r shared")
 
 
+def send(address: str, script: str, stdin: bytes) -> Result:
+    """Runs a script in /opt of the guest at an address, with `sh -e`."""
+    with socket.create_connection((address, 7000), timeout=30) as connection:
+        connection.settimeout(TIMEOUT_SECONDS)
+        line = f"set -e\n{script}".replace("\\", "\\\\").replace("\n", "\\n")
+        connection.sendall(f"{line}\n".encode() + stdin)
+        connection.shutdown(socket.SHUT_WR)
+        text, _, code = connection.makefile("rb").read().decode(errors="replace").rpartition("\n")
+    expect(code.isdigit(), f"{address} has closed the connection during: {script}")
+    return Result(int(code), text.strip())
+
+
 class Guest:
     """A machine with one core. Its data disk is /dev/vdb, and is empty unless `data` is a QEMU drive."""
 
@@ -82,15 +94,7 @@ class Guest:
         self.boot()
 
     def attempt(self, script: str, stdin: bytes = b"") -> Result:
-        """Runs a script in /opt with `sh -e`."""
-        with socket.create_connection((self.address, 7000), timeout=30) as connection:
-            connection.settimeout(TIMEOUT_SECONDS)
-            line = f"set -e\n{script}".replace("\\", "\\\\").replace("\n", "\\n")
-            connection.sendall(f"{line}\n".encode() + stdin)
-            connection.shutdown(socket.SHUT_WR)
-            text, _, code = connection.makefile("rb").read().decode(errors="replace").rpartition("\n")
-        expect(code.isdigit(), f"{self.name} has closed the connection during: {script}")
-        return Result(int(code), text.strip())
+        return send(self.address, script, stdin)
 
     def run(self, script: str, stdin: bytes = b"") -> str:
         return self.attempt(script, stdin).checked(script)
