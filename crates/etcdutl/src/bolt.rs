@@ -89,10 +89,8 @@ pub fn stats(database: &Database, prefix: &[u8]) -> Result<(u64, bbolt::BucketSt
     let mut sum = bbolt::BucketStats::default();
     for name in database.tx.buckets() {
         let name = name?;
-        if let Some(bucket) = database
-            .tx
-            .bucket(name)?
-            .filter(|_| name.starts_with(prefix))
+        if let Some(bucket) = database.tx.bucket(name)?
+            && name.starts_with(prefix)
         {
             count += 1;
             sum.add(&bucket.stats()?);

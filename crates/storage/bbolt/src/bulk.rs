@@ -93,7 +93,9 @@ impl BulkLoader {
     pub fn finish_bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         let mut level = std::mem::take(&mut self.leaves);
         let keys = &level.keys;
-        (level.pages).sort_unstable_by_key(|(start, end, _)| &keys[*start..*end]);
+        level
+            .pages
+            .sort_unstable_by_key(|(start, end, _)| &keys[*start..*end]);
         while level.pages.len() > 1 {
             level = self.write_branches(&level)?;
         }

@@ -101,7 +101,9 @@ pub(crate) fn check(
         checker.leaf_depth = None;
         checker.subtree(root, Bounds::default(), 0);
     }
-    if let Some(freed) = freed.filter(|_| !checker.stopped) {
+    if !checker.stopped
+        && let Some(freed) = freed
+    {
         checker.compare(&freed);
     }
     checker.findings

@@ -393,7 +393,10 @@ impl PageWriter<'_> {
     /// Adds `written` to the pending chunk, and writes the chunk back once it is large enough.
     fn write_back(&mut self, written: Range<u64>, len: usize) -> Result<(), Error> {
         let options = &self.shared.options;
-        let Some(chunk_bytes) = options.writeback_chunk_bytes.filter(|_| !options.no_sync) else {
+        if options.no_sync {
+            return Ok(());
+        }
+        let Some(chunk_bytes) = options.writeback_chunk_bytes else {
             return Ok(());
         };
         let chunk = match self.chunk.take() {

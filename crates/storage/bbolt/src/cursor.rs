@@ -189,7 +189,10 @@ impl<'a> Cursor<'a> {
             return Err(corrupt(branch.page_id(), "branch without children"));
         }
         match branch {
-            View::Page(page) => (self.prefetcher.child(&self.space, &page, index)).map(View::Page),
+            View::Page(page) => self
+                .prefetcher
+                .child(&self.space, &page, index)
+                .map(View::Page),
             View::Node(..) => self.space.view(branch.child(index)?),
         }
     }

@@ -107,7 +107,9 @@ impl<'a> Space<'a> {
             return Ok(());
         }
         let offset = id * self.page_size;
-        (self.map.load(offset, pages * self.page_size)).map_err(Error::io("read a page"))
+        self.map
+            .load(offset, pages * self.page_size)
+            .map_err(Error::io("read a page"))
     }
 
     pub(crate) fn page_size(&self) -> usize {
@@ -193,7 +195,8 @@ impl<'a> Space<'a> {
 
     /// Starts reading page `id` and the following ones, for a reader that moves forward in the file.
     pub(crate) fn read_ahead(&self, id: PageId) {
-        (self.map).read_ahead(id.saturating_mul(self.page_size), self.page_size);
+        self.map
+            .read_ahead(id.saturating_mul(self.page_size), self.page_size);
     }
 
     /// Like [`Space::page`], but first requests the page and the following ones.
@@ -202,7 +205,8 @@ impl<'a> Space<'a> {
         let header = self.header(id)?;
         if header.overflow > 0 {
             let pages = u64::from(header.overflow) + 1;
-            (self.map).read_ahead(id * self.page_size, pages * self.page_size);
+            self.map
+                .read_ahead(id * self.page_size, pages * self.page_size);
         }
         self.page_with(header)
     }

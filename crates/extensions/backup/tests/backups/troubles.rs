@@ -51,7 +51,9 @@ impl Store for Troubled {
             !after.is_empty() || dir.split('/').count() == 3,
             "{dir} is more than a group"
         );
-        if let Some(clock) = self.clock.get().filter(|_| dir.contains("/data")) {
+        if let Some(clock) = self.clock.get()
+            && dir.contains("/data")
+        {
             clock.fetch_add(100 * SECOND, Ordering::SeqCst);
         }
         let call = if after.is_empty() {
