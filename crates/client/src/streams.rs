@@ -36,6 +36,8 @@ pub struct Messages<A> {
     deadline: Option<Instant>,
     /// Set while the call can still be retried, that is, until the first response.
     retry: Option<RetryState>,
+    /// See [`Duplex::in_parts`].
+    in_parts: bool,
     message_type: PhantomData<fn() -> A>,
 }
 
@@ -127,7 +129,8 @@ impl<A: Message + Default> Messages<A> {
                     {
                         Ok(Ok(response)) => {
                             let limit = self.client.shared.config.receive_limit();
-                            self.state = State::Open(ResponseReader::new(response, limit));
+                            let reader = ResponseReader::new(response, limit);
+                            self.state = State::Open(reader.in_parts(self.in_parts));
                             continue;
                         }
                         Ok(Err(failure)) => Err((failure.status, failure.unprocessed)),
@@ -239,6 +242,16 @@ impl<Q: Message, A: Message + Default> Duplex<Q, A> {
         self.responses.message().await
     }
 
+    /// Makes a new stream return a large response as several, each with some of its fields, so that
+    /// the response is never in memory as a whole.
+    // Shared with `etcdctl`, and no part of the released API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_parts(mut self) -> Self {
+        self.responses.in_parts = true;
+        self
+    }
+
     /// Splits the stream into its halves, for use by two tasks.
     pub fn split(self) -> (Requests<Q>, Messages<A>) {
         (self.requests, self.responses)
@@ -317,6 +330,7 @@ impl Client {
                 attempt: 0,
                 is_safe: repeat == Repeat::Safe,
             }),
+            in_parts: false,
             message_type: PhantomData,
         })
     }
@@ -354,6 +368,7 @@ impl Client {
                 member,
                 deadline,
                 retry: None,
+                in_parts: false,
                 message_type: PhantomData,
             },
         })

@@ -3,10 +3,13 @@
 use api::Code;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use crate::Status;
 
 const PREFIX_BYTES: usize = 5;
+/// Size in bytes at which a part of a message ends, once its last field is complete.
+const PART_BYTES: usize = 256 << 10;
 
 /// Encodes a message with its length prefix.
 pub(crate) fn encode(message: &impl Message, limit: usize) -> Result<Bytes, Status> {
@@ -33,6 +36,10 @@ pub(crate) struct Deframer {
     /// Concatenated chunks; empty while `single` has data.
     joined: BytesMut,
     limit: usize,
+    /// Whether a large message is returned in parts, each of which consists of whole fields.
+    pub(crate) in_parts: bool,
+    /// The bytes of such a message that have not been returned yet.
+    unreturned: usize,
 }
 
 impl Deframer {
@@ -41,6 +48,8 @@ impl Deframer {
             single: Bytes::new(),
             joined: BytesMut::new(),
             limit,
+            in_parts: false,
+            unreturned: 0,
         }
     }
 
@@ -57,16 +66,31 @@ impl Deframer {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.single.is_empty() && self.joined.is_empty()
+        self.buffer().is_empty() && self.unreturned == 0
+    }
+
+    fn buffer(&self) -> &[u8] {
+        if self.joined.is_empty() {
+            &self.single
+        } else {
+            &self.joined
+        }
+    }
+
+    fn take(&mut self, length: usize) -> Bytes {
+        if self.joined.is_empty() {
+            self.single.split_to(length)
+        } else {
+            self.joined.split_to(length).freeze()
+        }
     }
 
     /// Returns the next message if it is complete.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let buffer: &[u8] = if self.joined.is_empty() {
-            &self.single
-        } else {
-            &self.joined
-        };
+        if self.unreturned > 0 {
+            return Ok(self.next_part());
+        }
+        let buffer = self.buffer();
         let Some(&[flag, a, b, c, d]) = buffer.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
@@ -87,17 +111,46 @@ impl Deframer {
                 ),
             ));
         }
+        if self.in_parts && length > PART_BYTES {
+            self.take(PREFIX_BYTES);
+            self.unreturned = length;
+            return Ok(self.next_part());
+        }
         let end = PREFIX_BYTES + length;
         if buffer.len() < end {
             return Ok(None);
         }
-        let message = if self.joined.is_empty() {
-            self.single.split_to(end)
-        } else {
-            self.joined.split_to(end).freeze()
-        };
-        Ok(Some(message.slice(PREFIX_BYTES..)))
+        Ok(Some(self.take(end).slice(PREFIX_BYTES..)))
     }
+
+    fn next_part(&mut self) -> Option<Bytes> {
+        let arrived = self.buffer().len().min(self.unreturned);
+        let is_complete = arrived == self.unreturned;
+        if arrived < PART_BYTES && !is_complete {
+            return None;
+        }
+        let length = match part_len(&self.buffer()[..arrived]) {
+            // The message is malformed, which decoding reports.
+            0 if is_complete => arrived,
+            0 => return None,
+            length => length,
+        };
+        self.unreturned -= length;
+        Some(self.take(length))
+    }
+}
+
+/// Returns the length of the whole fields at the start of `bytes` that make up one part.
+fn part_len(bytes: &[u8]) -> usize {
+    let mut rest = bytes;
+    let mut length = 0;
+    while length < PART_BYTES
+        && let Ok((tag, wire_type)) = decode_key(&mut rest)
+        && skip_field(wire_type, tag, &mut rest, DecodeContext::default()).is_ok()
+    {
+        length = bytes.len() - rest.len();
+    }
+    length
 }
 
 /// Decodes a message.
@@ -112,7 +165,7 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
 
 #[cfg(test)]
 mod tests {
-    use api::etcdserverpb::PutRequest;
+    use api::etcdserverpb::{PutRequest, RangeResponse};
 
     use super::*;
 
@@ -140,6 +193,32 @@ mod tests {
                 }
             }
             assert_eq!(got, messages, "cut every {step} bytes");
+            assert!(deframer.is_empty());
+        }
+    }
+
+    #[test]
+    fn parts_add_up_to_their_messages() {
+        let pair = |length| api::RawKv::encode(b"k", 1, 1, 1, &vec![7; length], 0);
+        let lengths = [1000; 600].into_iter().chain([2 * PART_BYTES, 1]);
+        let large = RangeResponse {
+            kvs: lengths.map(pair).collect(),
+            ..Default::default()
+        };
+        let all = encode(&large, usize::MAX).unwrap().repeat(2);
+        for step in [999, 16_384, all.len()] {
+            let mut deframer = Deframer::new(usize::MAX);
+            deframer.in_parts = true;
+            let mut got = Vec::new();
+            for chunk in all.chunks(step) {
+                deframer.push(Bytes::copy_from_slice(chunk));
+                while let Some(part) = deframer.next().unwrap() {
+                    let kvs = decode::<RangeResponse>(part).unwrap().kvs;
+                    assert!(kvs.len() < 300);
+                    got.extend(kvs);
+                }
+            }
+            assert!(got.iter().eq(large.kvs.iter().chain(&large.kvs)));
             assert!(deframer.is_empty());
         }
     }

@@ -30,6 +30,12 @@ impl ResponseReader {
         }
     }
 
+    /// Sets whether a large message is returned in parts.
+    pub(crate) fn in_parts(mut self, in_parts: bool) -> Self {
+        self.deframer.in_parts = in_parts;
+        self
+    }
+
     /// Whether the server has ended the call as unprocessed.
     pub(crate) const fn was_refused(&self) -> bool {
         self.was_refused
@@ -125,7 +131,7 @@ fn check_head(status: StatusCode, headers: &HeaderMap) -> Option<Result<(), Stat
     if is_grpc && status == StatusCode::OK {
         return grpc_status(headers);
     }
-    if let Some(outcome) = grpc_status(headers).filter(|_| is_grpc) {
+    if is_grpc && let Some(outcome) = grpc_status(headers) {
         return Some(outcome);
     }
     let mut errors = Vec::new();
