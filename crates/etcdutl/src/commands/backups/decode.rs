@@ -2,20 +2,13 @@
 
 use api::mvccpb::KeyValue;
 use cli::Flag;
-use kube_objects::{ManagedFields, Pair};
+use kube_objects::ManagedFields;
+use write_back::as_pair;
 
 pub(super) const DECODE: Flag<bool> = Flag::switch(
     "decode",
     "Show the values, with Kubernetes objects as YAML, including the data of Secrets",
 );
-
-pub(super) fn as_pair(kv: &KeyValue) -> Pair<'_> {
-    Pair {
-        key: &kv.key,
-        value: &kv.value,
-        mod_revision: kv.mod_revision,
-    }
-}
 
 /// Returns a value as a YAML document that starts with a comment.
 pub(super) fn document(title: &str, kv: &KeyValue) -> String {

@@ -15,7 +15,7 @@ pub use self::notes::Notes;
 pub use self::puts::{PutOptions, Puts};
 pub use self::survey::Survey;
 use crate::node::Node;
-use crate::{Object, Pair, Value, decode};
+use crate::{Object, Pair, REGISTRY_PREFIX, Value, decode};
 
 /// A key that has lost its value between two moments.
 #[derive(Clone, Copy)]
@@ -26,8 +26,6 @@ pub struct Change<'a> {
     pub after: Option<Pair<'a>>,
     /// Whether the two have different create revisions.
     pub is_key_recreated: bool,
-    /// Whether the first has a lease.
-    pub is_leased: bool,
 }
 
 /// What has become of an object.
@@ -76,6 +74,23 @@ impl Pair<'_> {
         decode(self.key, self.value).is_some()
     }
 
+    /// Returns whether an API server seems to have stored this pair. Other programs keep manifests
+    /// under keys of their own choice.
+    pub fn is_stored_object(self) -> bool {
+        match decode(self.key, self.value) {
+            None => false,
+            Some(_) if self.key.starts_with(REGISTRY_PREFIX) => true,
+            Some(Value::Object(object)) => clusters::root_of(self.key, &object).is_some(),
+            Some(Value::Encrypted { .. }) => true,
+            Some(Value::Undecodable(_)) => false,
+        }
+    }
+
+    /// Returns whether this is an object whose deletion has started.
+    pub fn is_terminating(self) -> bool {
+        self.object().is_some_and(|it| it.is_terminating())
+    }
+
     /// Returns whether this is a Namespace object.
     pub fn is_namespace(self) -> bool {
         split_last(self.key).0.ends_with(b"/namespaces")
@@ -84,7 +99,7 @@ impl Pair<'_> {
 
     /// Returns whether this is a Namespace object whose deletion has started.
     pub fn is_terminating_namespace(self) -> bool {
-        self.is_namespace() && self.object().is_some_and(|it| it.is_terminating())
+        self.is_namespace() && self.is_terminating()
     }
 }
 

@@ -43,6 +43,12 @@ impl Notes {
         self.lines.push((line, is_warning));
     }
 
+    /// Returns the lines about the objects that are included.
+    pub fn checks(&self) -> impl Iterator<Item = &str> {
+        let lines = self.lines.iter().map(|(line, _)| line.as_str());
+        lines.filter(|line| line.starts_with("check "))
+    }
+
     /// Returns the lines for standard error, if there are any.
     pub fn warning(&self) -> Option<String> {
         let mut all = self.lines.iter().filter(|(_, is_warning)| *is_warning);

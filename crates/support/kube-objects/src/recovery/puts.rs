@@ -23,6 +23,8 @@ pub struct PutOptions {
 pub struct Puts {
     /// Positions in the changes, in the order of writing.
     pub order: Vec<usize>,
+    /// The positions of the values that would do harm, each with that harm. It can quote a value.
+    pub harmful: Vec<(usize, String)>,
     /// What is omitted or doubtful.
     pub notes: Notes,
 }
@@ -36,6 +38,7 @@ impl Puts {
         options: PutOptions,
     ) -> Self {
         let mut order = Vec::new();
+        let mut harmful = Vec::new();
         let mut notes = Notes::default();
         for (at, change) in changes.iter().enumerate() {
             let pair = change.before;
@@ -43,13 +46,10 @@ impl Puts {
                 notes.omit(pair, "it is not part of this cluster");
                 continue;
             }
-            if options.is_namespace && change.is_leased && !options.is_forced {
-                notes.skip(pair, "it is transient");
-                continue;
-            }
             if let Some(harm) = harm(change, &survey, options) {
                 if !options.is_forced {
                     notes.omit(pair, &harm);
+                    harmful.push((at, harm));
                     continue;
                 }
                 notes.check(pair, &harm);
@@ -76,7 +76,11 @@ impl Puts {
         }
         let ranks = ranks(changes);
         order.sort_by_key(|at| ranks[*at]);
-        Self { order, notes }
+        Self {
+            order,
+            harmful,
+            notes,
+        }
     }
 }
 
@@ -119,7 +123,7 @@ fn harm(change: &Change<'_>, survey: &Survey, options: PutOptions) -> Option<Str
     }
     let object = pair.object()?;
     if object.is_core("Namespace") && object.is_terminating() {
-        return Some("it would delete its content again; choose an earlier --from".to_owned());
+        return Some("it would delete its content again; choose an earlier revision".to_owned());
     }
     if object.is_core("Pod") && fate == Some(Fate::Terminating) {
         return Some("it is shutting down, which cannot be cancelled".to_owned());
@@ -145,10 +149,7 @@ fn note_doubts(pair: Pair<'_>, survey: &Survey, notes: &mut Notes) {
         return;
     };
     if object.is_terminating() {
-        notes.check(
-            pair,
-            "its deletion had started at --from, and will continue",
-        );
+        notes.check(pair, "its deletion had already started, and will continue");
     }
     if survey.is_orphan(&object) {
         notes.check(

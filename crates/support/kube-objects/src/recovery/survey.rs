@@ -8,7 +8,8 @@ use super::{Change, group_and_kind, resource_of, split_last};
 use crate::{ENCRYPTED_PREFIX, Object, Pair, Value, decode};
 
 /// The addresses, encryption keys and dependencies that exist now. Create it for the changes,
-/// and then [add](Self::add) every live pair. It keeps only what concerns those changes.
+/// and then [add](Self::add) every live pair, or those with its [prefixes](Self::prefixes). It keeps
+/// only what concerns those changes.
 #[derive(Default)]
 pub struct Survey {
     /// The present holders of the old addresses, by cluster.
@@ -18,6 +19,8 @@ pub struct Survey {
     encryption: BTreeMap<Vec<u8>, BTreeMap<Option<String>, i64>>,
     /// The names of the owners, and whether an unreadable object has that name.
     owner_names: BTreeMap<Vec<u8>, bool>,
+    /// The roots of the clusters in which those are to be found.
+    owner_roots: BTreeSet<Vec<u8>>,
     /// The UIDs of the objects with those names.
     uids: BTreeSet<String>,
     /// The claims' volumes, by key.
@@ -83,6 +86,9 @@ impl Survey {
             survey
                 .owner_names
                 .extend(object.owners("name").map(|name| (name.into(), false)));
+            if object.owners("name").next().is_some() {
+                survey.owner_roots.extend(root_of(before.key, &object));
+            }
             survey
                 .volumes
                 .extend(volume_key(before.key, &object).map(|key| (key, Volume::Missing)));
@@ -96,6 +102,26 @@ impl Survey {
     /// Returns whether the changes depend on anything, so that the live pairs have to be read.
     pub fn is_needed(&self) -> bool {
         !self.encryption.is_empty()
+    }
+
+    /// Returns the prefixes of the live pairs that the checks of [`super::Puts`] depend on. None is
+    /// a prefix of another.
+    pub fn prefixes(&self) -> Vec<Vec<u8>> {
+        let resources = self.encryption.keys().map(|it| [&it[..], b"/"].concat());
+        let holders = self.holders.keys().filter_map(|(root, address)| {
+            let resource = match address {
+                Address::PodIp(_) => "pods/",
+                Address::ClusterIp(_) | Address::NodePort(_) => "services/specs/",
+            };
+            Some([root.as_deref()?, resource.as_bytes()].concat())
+        });
+        let mut all: Vec<_> = resources.chain(holders).collect();
+        all.extend(self.owner_roots.iter().cloned());
+        all.extend(self.volumes.keys().cloned());
+        all.extend(self.definitions.keys().cloned());
+        all.sort();
+        all.dedup_by(|later, earlier| later.starts_with(earlier));
+        all
     }
 
     /// Records a pair that exists now.

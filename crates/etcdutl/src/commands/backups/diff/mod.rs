@@ -1,7 +1,6 @@
 //! `etcdutl backup diff`.
 
 mod recovery;
-mod script;
 mod selection;
 
 use std::collections::HashMap;
@@ -42,6 +41,10 @@ const FORCE: Flag<bool> = Flag::switch(
     "force",
     "With --emit-puts, include the Kubernetes objects that are omitted as harmful",
 );
+const LEASED: Flag<bool> = Flag::switch(
+    "leased",
+    "With --emit-puts, include the keys that had a lease; each returns only while its lease lives",
+);
 const NAMESPACE: Flag<String> = Flag::text(
     "namespace",
     "",
@@ -63,6 +66,7 @@ pub(super) fn command() -> Command {
     .flag(&KEY)
     .flag(&EMIT_PUTS)
     .flag(&FORCE)
+    .flag(&LEASED)
     .flag(&DECODE)
     .flag(&NAMESPACE)
     .flag(&EMIT_MANIFESTS)
@@ -121,8 +125,11 @@ struct Comparison {
 
 fn run(call: &mut Invocation) -> Result<(), Failure> {
     let output = output(call)?;
-    if call.flags.get(&FORCE) && output != Output::Puts {
-        return Err(Failure::arguments("--force is only for --emit-puts"));
+    for flag in [&FORCE, &LEASED] {
+        if call.flags.get(flag) && output != Output::Puts {
+            let message = format!("--{} is only for --emit-puts", flag.spec().name);
+            return Err(Failure::arguments(message));
+        }
     }
     let is_exact = call.flags.is_given(&KEY);
     if is_exact && call.flags.is_given(&PREFIX) {

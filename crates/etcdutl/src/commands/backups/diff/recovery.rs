@@ -7,11 +7,11 @@ use api::mvccpb::KeyValue;
 use backup::read::{Difference, Moment};
 use backup::{Target, format_time};
 use cli::{Failure, Invocation};
-use kube_objects::{Change, Cluster, Manifests, Pair, PutOptions, Puts, Survey};
+use kube_objects::{Change, Cluster, Manifests, Pair, Survey};
+use write_back::{GuardedPut, HAD_LEASE, Rules, as_pair, script};
 
-use super::super::decode::as_pair;
 use super::selection::{History, Selection, earlier_pair};
-use super::{FORCE, Output, script};
+use super::{FORCE, LEASED, Output};
 use crate::Error;
 
 /// The values that were lost between two moments, and the state that they return to.
@@ -156,16 +156,8 @@ impl Recovery {
 
     fn changes(&self) -> Vec<Change<'_>> {
         let earlier = self.lost.iter().filter_map(|it| it.before.as_ref());
-        let changes = earlier.map(|before| {
-            let after = self.after.get(&before.key[..]);
-            Change {
-                before: as_pair(before),
-                after: after.map(as_pair),
-                is_key_recreated: after
-                    .is_some_and(|kv| kv.create_revision != before.create_revision),
-                is_leased: before.lease != 0,
-            }
-        });
+        let changes =
+            earlier.map(|before| write_back::change(before, self.after.get(&before.key[..])));
         changes.collect()
     }
 
@@ -186,25 +178,50 @@ impl Recovery {
         call: &mut Invocation,
         selection: &Selection,
     ) -> Result<(), Failure> {
-        let options = PutOptions {
-            is_namespace: selection.namespace.is_some(),
+        let rules = Rules {
+            with_leased: call.flags.get(&LEASED),
             is_forced: call.flags.get(&FORCE),
+            is_namespace: selection.namespace.is_some(),
         };
+        self.omit_leased(call, rules)?;
         let survey = std::mem::take(&mut self.survey);
-        let puts = Puts::plan(&self.changes(), &self.cluster, survey, options);
+        let puts = rules.plan(&self.changes(), &self.cluster, survey);
         self.warn(call, puts.notes.warning())?;
         write!(call.out, "{}", puts.notes)?;
-        let keys = puts.order.iter().map(|at| &self.lost[*at]);
+        let guarded = puts.order.iter().filter_map(|at| {
+            Some(GuardedPut {
+                before: self.lost[*at].before.as_ref()?,
+                revision_after: self.lost[*at].revision_after,
+            })
+        });
         if puts.order.is_empty() {
             return Ok(());
         }
-        let namespace_key = if options.is_namespace {
+        let namespace_key = if rules.is_namespace {
             writeln!(call.out, "{}", script::NAMESPACE_ADVICE)?;
             self.namespace().map(|pair| pair.key)
         } else {
             None
         };
-        Ok(script::print(&mut call.out, keys, namespace_key)?)
+        Ok(script::print(&mut call.out, guarded, namespace_key)?)
+    }
+
+    /// Removes the keys that the rules do not admit, and names each in a comment.
+    fn omit_leased(&mut self, call: &mut Invocation, rules: Rules) -> Result<(), Failure> {
+        let is_refused =
+            |it: &mut Difference| it.before.as_ref().is_some_and(|kv| !rules.admits(kv));
+        let omitted: Vec<_> = self.lost.extract_if(.., is_refused).collect();
+        for pair in omitted.iter().map(earlier_pair) {
+            writeln!(call.out, "# omitted {}: {HAD_LEASE}", pair.printable_key())?;
+        }
+        // In a namespace they are Events, which nobody misses.
+        if !omitted.is_empty() && !rules.is_namespace {
+            self.warnings.push(format!(
+                "omitted the keys that had a lease ({}); --leased includes them",
+                omitted.len()
+            ));
+        }
+        Ok(())
     }
 
     fn warn(&self, call: &mut Invocation, about_keys: Option<String>) -> Result<(), Failure> {

@@ -4,8 +4,8 @@ use api::mvccpb::KeyValue;
 use backup::Target;
 use backup::read::{Difference, Moment};
 use kube_objects::Pair;
+use write_back::as_pair;
 
-use super::super::decode::as_pair;
 use crate::Error;
 use crate::backups::Backups;
 

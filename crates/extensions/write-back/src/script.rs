@@ -1,12 +1,13 @@
-//! The shell script of `--emit-puts`.
+//! The writes as a shell script of `etcdctl` commands.
 
 use std::io::{self, Write};
 
-use backup::read::Difference;
 use go_compat::quote_bytes;
 
+use crate::GuardedPut;
+
 /// The comment above the script for a namespace.
-pub(super) const NAMESPACE_ADVICE: &str =
+pub const NAMESPACE_ADVICE: &str =
     "# Stop the controller manager and this namespace's operators before you run this script.";
 
 /// `member list` has a time limit, which `txn` lacks, and needs no permission for any key.
@@ -40,17 +41,17 @@ compared() {
 /// Prints a script that names each key that it did not write. It fails if a request fails or a key
 /// stays missing, but not if a key was written since, as by its own first run. It writes no object
 /// unless `namespace_key` exists, because nothing would ever delete that object.
-pub(super) fn print<'a>(
+pub fn print<'a>(
     out: &mut impl Write,
-    keys: impl Iterator<Item = &'a Difference>,
+    puts: impl Iterator<Item = GuardedPut<'a>>,
     namespace_key: Option<&[u8]>,
 ) -> io::Result<()> {
     out.write_all(PREAMBLE.as_bytes())?;
-    for difference in keys {
+    for put in puts {
         let condition = namespace_key
-            .filter(|key| *key != difference.key)
+            .filter(|key| **key != *put.before.key)
             .map(|key| format!("mod({}) > \"0\"\n", quote_bytes(key)));
-        print_command(out, difference, &condition.unwrap_or_default())?;
+        print_command(out, put, &condition.unwrap_or_default())?;
     }
     writeln!(out, "test $failed = 0")
 }
@@ -61,13 +62,11 @@ pub(super) fn print<'a>(
 ///
 /// A transaction is read from standard input with Go's escapes, so it can carry any bytes. The
 /// shell expands nothing in it, and no line of it can equal the delimiter.
-fn print_command(out: &mut impl Write, difference: &Difference, condition: &str) -> io::Result<()> {
-    let Some(before) = &difference.before else {
-        return Ok(());
-    };
+fn print_command(out: &mut impl Write, put: GuardedPut<'_>, condition: &str) -> io::Result<()> {
+    let before = put.before;
     let key = quote_bytes(&before.key);
     let value = quote_bytes(&before.value);
-    let name = quote_bytes(&difference.key).replace('\'', r"'\''");
+    let name = key.replace('\'', r"'\''");
     // `etcdctl` rejects the two's complement that `{:x}` prints for a negative ID.
     let sign = if before.lease < 0 { "-" } else { "" };
     let id = before.lease.unsigned_abs();
@@ -79,7 +78,7 @@ fn print_command(out: &mut impl Write, difference: &Difference, condition: &str)
     writeln!(
         out,
         "mod({key}) = \"{}\"\n{condition}\nput {}-- {key} {value}\n\n\nEND",
-        difference.revision_after,
+        put.revision_after,
         lease.unwrap_or_default()
     )?;
     writeln!(
