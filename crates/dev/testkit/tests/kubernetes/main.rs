@@ -8,6 +8,7 @@
 
 mod control_plane;
 
+mod certificates;
 mod chart;
 mod failover;
 mod guard_rails;
