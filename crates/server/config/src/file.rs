@@ -242,17 +242,26 @@ fn parse_yaml(content: &[u8], records: &mut Vec<Record>) -> Result<Json, String>
         skip_null_documents: false,
     };
     let mut documents = serde_saphyr::read_with_options(&mut content, options);
-    let first = documents.next().transpose().map_err(|error| {
-        let text = error.to_string();
-        let line = text.lines().next().unwrap_or_default();
-        let line = line.strip_prefix("error: ").unwrap_or(line);
-        format!("error converting YAML to JSON: yaml: {line}")
-    })?;
-    if documents.any(|later| !matches!(later, Ok(YamlValue(Json::Null)))) {
+    let first = documents.next().transpose().map_err(|e| yaml_error(&e))?;
+    let ignored = documents.find(|later| !matches!(later, Ok(YamlValue(Json::Null))));
+    // A line with too little indentation also ends a document, but begins no other.
+    if let Some(Err(error)) = &ignored
+        && error.to_string().contains("expected <document start>")
+    {
+        return Err(yaml_error(error));
+    }
+    if ignored.is_some() {
         let message = "ignored keys after the first document in the configuration file";
         records.push(Record::new(Level::Warn, message));
     }
     Ok(first.map_or(Json::Null, |YamlValue(json)| json))
+}
+
+fn yaml_error(error: &serde_saphyr::Error) -> String {
+    let text = error.to_string();
+    let line = text.lines().next().unwrap_or_default();
+    let line = line.strip_prefix("error: ").unwrap_or(line);
+    format!("error converting YAML to JSON: yaml: {line}")
 }
 
 /// Returns the value at a key path. Keys are case-insensitive.
@@ -476,6 +485,7 @@ mod tests {
         ] {
             assert_eq!(read(text).unwrap().text(table::NAME), "m1", "{text:?}");
         }
+        assert!(read("  name: m1\ndata-dir: /x\n").is_err());
         assert!(!read("---\n---\nname: m2\n").unwrap().is_set("name"));
         assert_eq!(read("name: ---x").unwrap().text(table::NAME), "---x");
     }
