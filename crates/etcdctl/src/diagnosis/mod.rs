@@ -187,6 +187,12 @@ pub async fn accompany(
     Err(failure)
 }
 
+/// Returns the hint for a failed connection to a URL.
+pub fn connection_hint(url: &str, error: &str) -> Option<String> {
+    let uses_tls = Endpoint::parse(url).wants_tls() == Some(true);
+    hints::for_connection(&address(url), error, uses_tls)
+}
+
 /// Returns the `host:port` of an endpoint, without any credentials or control characters.
 fn address(endpoint: &str) -> String {
     printable(&Endpoint::parse(endpoint).server_name())

@@ -1,22 +1,19 @@
-//! The extension that reports a member's client activity, syncs and certificates to the consoles of
-//! its cluster. Every member runs it, so that one console is enough.
+//! The extension that reports a member's state and client activity to the consoles of its cluster.
+//! Every member runs it, so that one console is enough.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
 
 use activity::Activity;
 use api::stelepb::{TopRequest, TopResponse};
+use findings::{Metrics, Report};
 use http::StatusCode;
 use member::extension::{Extension, Inspector, MemberView, Peers};
-use member_api::ActivityRecorder as _;
+use member_api::{ActivityRecorder as _, Frontend};
 use peer_transport::routes::{self, Route, RouteRequest, RouteResponse};
 use peer_transport::{BoxFuture, ClientError};
-use primitives::Mutex;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-
-use crate::syncs::Syncs;
 
 const TOP_ROUTE: Route = Route {
     max_response_bytes: 4 << 20,
@@ -28,12 +25,6 @@ const VITALS_ROUTE: Route = Route {
 };
 /// Length to which the keys of a slow watcher are truncated, so that a response fits its route.
 const MAX_WATCHED_KEY_BYTES: usize = 1024;
-/// A sync that takes longer counts as slow. This is a bound of the histogram.
-pub(crate) const SLOW_SYNC: Duration = Duration::from_millis(256);
-/// The period that the sync counts of [`Vitals`] cover.
-pub(crate) const SYNC_PERIOD: Duration = Duration::from_mins(5);
-/// Number of readings of the histogram per period.
-const SYNC_READINGS: u32 = 10;
 
 /// The certificate files of the client port or the peer port. An empty path is unset.
 #[derive(Clone, Debug, Default)]
@@ -46,27 +37,17 @@ pub struct CertificateFiles {
     pub trusted_ca: String,
 }
 
-/// What a member reports for the findings, besides its sizes.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// The response of [`VITALS_ROUTE`].
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Vitals {
-    pub syncs: u64,
-    pub slow_syncs: u64,
-    pub certificates: Vec<Certificate>,
-    /// Whether it reaches a second cluster with the same ID.
-    pub is_split: bool,
+    /// Absent until the member serves clients.
+    pub report: Option<Report>,
+    /// The member's clock. Absent if the member's release has another format.
+    pub time: Option<SystemTime>,
 }
 
-/// A certificate file that is in use.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Certificate {
-    /// The Unix time at which the first of its certificates expires.
-    pub expires_at: i64,
-    /// What it is for, such as `peer CA`.
-    pub purpose: String,
-    /// Empty if the member has generated the certificate.
-    pub path: String,
-}
+type ReadReport = Box<dyn Fn() -> Option<Report> + Send + Sync>;
 
 /// The source of a member's reports, and the client for those of its peers.
 pub struct Reporter {
@@ -76,8 +57,8 @@ pub struct Reporter {
     activity: Arc<Activity>,
     client_files: CertificateFiles,
     peer_files: CertificateFiles,
-    /// The readings of the last period, oldest first.
-    syncs: Mutex<VecDeque<Syncs>>,
+    /// Set once the member serves clients.
+    read_report: OnceLock<ReadReport>,
 }
 
 impl Reporter {
@@ -96,7 +77,7 @@ impl Reporter {
             activity: Arc::new(Activity::new(Instant::now())),
             client_files,
             peer_files,
-            syncs: Mutex::new([Syncs::default()].into()),
+            read_report: OnceLock::new(),
         }
     }
 
@@ -121,43 +102,38 @@ impl Reporter {
         self.inspector.inspect(report).await
     }
 
-    /// Returns this member's recent syncs, its certificates, and whether it reports a split.
-    pub(crate) fn vitals(&self) -> Vitals {
-        let oldest = self.syncs.lock().front().cloned().unwrap_or_default();
-        let syncs = Syncs::read(&self.view).since(&oldest);
-        let expiries = self.view.metrics.tls_expiries().into_iter();
-        let mut certificates: Vec<_> = expiries
-            .filter_map(|(port, material, at)| self.certificate(&port, &material, at))
-            .collect();
-        certificates.sort();
-        certificates.dedup();
-        Vitals {
-            syncs: syncs.count,
-            slow_syncs: syncs.slower_than(SLOW_SYNC),
-            certificates,
-            is_split: self.view.metrics.own.cluster_split.get() != 0,
-        }
+    /// Starts to report the status and the metrics of `member`, which `etcdctl status` reads too.
+    pub fn report_on(&self, member: &Arc<impl Frontend>) {
+        let member = Arc::downgrade(member);
+        let metrics = Arc::clone(&self.view.metrics);
+        let read = move || {
+            let member = member.upgrade()?;
+            let mut report = Report::default();
+            report.add_status(&member.status());
+            report.add_metrics(&Metrics::parse(&metrics.render(&*member)));
+            Some(report)
+        };
+        self.read_report.get_or_init(|| Box::new(read));
     }
 
-    /// Describes a series of `stele_tls_expiry_timestamp_seconds`, unless it is a revocation list.
-    fn certificate(&self, port: &str, material: &str, expires_at: i64) -> Option<Certificate> {
-        let (side, files) = match port {
-            "peer" | "dial" => ("peer", &self.peer_files),
-            _ => ("client port's", &self.client_files),
-        };
-        let (kind, path) = match material {
-            "client-certificate" if !files.client_certificate.is_empty() => {
-                ("client certificate", &files.client_certificate)
-            }
-            "certificate" | "client-certificate" => ("certificate", &files.certificate),
-            "trusted-ca" => ("CA", &files.trusted_ca),
-            _ => return None,
-        };
-        Some(Certificate {
-            expires_at,
-            purpose: format!("{side} {kind}"),
-            path: path.clone(),
-        })
+    /// Returns this member's report with the paths of its certificates, once it serves clients.
+    pub(crate) fn report(&self) -> Option<Report> {
+        let mut report = self.read_report.get()?()?;
+        for certificate in &mut report.certificates {
+            let (files, flag) = match certificate.flag.strip_prefix("--peer") {
+                Some(flag) => (&self.peer_files, flag),
+                None => (&self.client_files, &*certificate.flag),
+            };
+            let path = match flag.trim_start_matches('-') {
+                "trusted-ca-file" => &files.trusted_ca,
+                "client-cert-file" if !files.client_certificate.is_empty() => {
+                    &files.client_certificate
+                }
+                _ => &files.certificate,
+            };
+            certificate.path = Some(path.clone());
+        }
+        Some(report)
     }
 
     /// Fetches a peer's top lists. Returns `None` if it runs etcd or an older release of Stele.
@@ -175,27 +151,19 @@ impl Reporter {
         self.peers.request(peer_urls, request, timeout, parse).await
     }
 
-    /// Fetches a peer's vitals. They are empty if it reports none.
-    pub(crate) async fn fetch_vitals(&self, peer_urls: &[String], timeout: Duration) -> Vitals {
-        let parse = |_: &str, response| match routes::found(response)? {
-            Some(vitals) => serde_json::from_slice(vitals.body()).map_err(invalid),
-            None => Ok(Vitals::default()),
+    /// Fetches a peer's vitals. Returns `None` if it runs etcd.
+    pub(crate) async fn fetch_vitals(
+        &self,
+        peer_urls: &[String],
+        timeout: Duration,
+    ) -> Result<Option<Vitals>, ClientError> {
+        let parse = |_: &str, response| {
+            let vitals =
+                routes::found(response)?.map(|vitals| serde_json::from_slice(vitals.body()));
+            vitals.transpose().map_err(invalid)
         };
         let request = VITALS_ROUTE.request("");
-        let vitals = self.peers.request(peer_urls, request, timeout, parse).await;
-        vitals.unwrap_or_default()
-    }
-
-    async fn read_syncs(self: Arc<Self>) {
-        while !self.view.is_stopping() {
-            self.view.runtime.sleep(SYNC_PERIOD / SYNC_READINGS).await;
-            let reading = Syncs::read(&self.view);
-            let mut readings = self.syncs.lock();
-            if readings.len() == SYNC_READINGS as usize {
-                readings.pop_front();
-            }
-            readings.push_back(reading);
-        }
+        self.peers.request(peer_urls, request, timeout, parse).await
     }
 }
 
@@ -205,7 +173,7 @@ fn invalid(error: impl std::fmt::Display) -> ClientError {
 
 impl Extension for Reporter {
     fn start(self: Arc<Self>) {
-        self.view.spawn(Arc::clone(&self).read_syncs());
+        self.view.spawn(crate::recent::track(self.view.clone()));
     }
 
     fn routes(&self) -> &'static [Route] {
@@ -215,7 +183,11 @@ impl Extension for Reporter {
     fn serve(&self, request: RouteRequest) -> BoxFuture<'_, RouteResponse> {
         Box::pin(async move {
             if request.route == VITALS_ROUTE {
-                return routes::json(serde_json::json!(self.vitals()).to_string());
+                let vitals = Vitals {
+                    report: self.report(),
+                    time: Some(SystemTime::now()),
+                };
+                return routes::json(serde_json::json!(vitals).to_string());
             }
             let Ok(request) = TopRequest::decode(request.body) else {
                 return routes::respond(StatusCode::BAD_REQUEST, "invalid request");

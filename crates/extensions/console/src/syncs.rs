@@ -9,7 +9,7 @@ use prometheus::core::Metric as _;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Syncs {
     pub count: u64,
-    seconds: f64,
+    pub seconds: f64,
     /// Upper bounds in seconds, each with the number of syncs that took at most that long.
     buckets: Vec<(f64, u64)>,
 }

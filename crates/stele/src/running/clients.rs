@@ -55,6 +55,7 @@ impl Clients {
     /// Starts serving the ports.
     pub fn serve(&mut self, server: &Shared<'_>) -> io::Result<()> {
         let config = server.config;
+        self.sources.reporter.report_on(server.member);
         let activity = self.sources.reporter.activity();
         let settings = Settings {
             tracer: server.tracer.cloned(),

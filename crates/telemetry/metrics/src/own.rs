@@ -1,6 +1,6 @@
 //! Metrics that etcd does not have, with the prefix `stele_`.
 
-use prometheus::{GaugeVec, IntCounter, IntCounterVec, IntGauge};
+use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge};
 
 use super::factory::MetricFactory;
 
@@ -24,6 +24,16 @@ pub struct OwnMetrics {
     pub quarantined: IntGauge,
     /// 1 while the member does not vote because its log is incomplete.
     pub log_incomplete: IntGauge,
+    /// Seconds for which entries have waited without any becoming committed and locally durable.
+    pub log_stalled: Gauge,
+    /// Elections in the series that is still going on.
+    pub recent_elections: IntGauge,
+    /// The latest WAL syncs.
+    pub recent_syncs: IntGauge,
+    /// Those of them that were slow.
+    pub recent_slow_syncs: IntGauge,
+    /// Seconds that all of them took together.
+    pub recent_sync_seconds: Gauge,
     /// v2 writes from old members, which this member does not store.
     pub v2_writes_skipped: IntCounter,
     /// Slow-request log lines dropped by the rate limit.
@@ -87,6 +97,26 @@ impl OwnMetrics {
             log_incomplete: factory.gauge(
                 "stele_log_incomplete",
                 "Whether this member abstains from elections until a leader has completed its log. 1 abstains, 0 votes.",
+            ),
+            log_stalled: factory.float_gauge(
+                "stele_log_stalled_seconds",
+                "Time for which entries have waited without any being committed and synced on this member. 0 if none wait.",
+            ),
+            recent_elections: factory.gauge(
+                "stele_recent_elections",
+                "Elections that this member has seen since the last 30 seconds without one.",
+            ),
+            recent_syncs: factory.gauge(
+                "stele_recent_wal_syncs",
+                "The latest syncs of the WAL: those of the shortest period that has ten, or else those of the last minute.",
+            ),
+            recent_slow_syncs: factory.gauge(
+                "stele_recent_wal_slow_syncs",
+                "Those of stele_recent_wal_syncs that took over 64 ms.",
+            ),
+            recent_sync_seconds: factory.float_gauge(
+                "stele_recent_wal_sync_seconds",
+                "Total duration of stele_recent_wal_syncs.",
             ),
             v2_writes_skipped: counter(
                 "v2_writes_skipped_total",

@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::io;
+use std::time::SystemTime;
 
 use http::{Request, header};
 use http_body_util::BodyExt as _;
@@ -22,6 +23,8 @@ pub struct Response {
     pub body: String,
     /// Whether the body was cut off at the size limit.
     pub is_truncated: bool,
+    /// The server's time in whole seconds, from the header `Date`.
+    pub date: Option<SystemTime>,
 }
 
 /// Requests `path` over `stream`, and reads at most `max_bytes` of the body.
@@ -76,10 +79,12 @@ async fn read(response: http::Response<Incoming>, max_bytes: usize) -> Result<Re
     }
     let is_truncated = body.len() > max_bytes;
     body.truncate(max_bytes);
+    let date = head.headers.get(header::DATE);
     Ok(Response {
         status: head.status.as_u16(),
         body: String::from_utf8_lossy(&body).into_owned(),
         is_truncated,
+        date: date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok()),
     })
 }
 
@@ -119,6 +124,7 @@ mod tests {
                 status: 404,
                 body: body.to_owned(),
                 is_truncated,
+                date: None,
             };
             assert_eq!(get_from(reply, max_bytes).await, Ok(expected));
         }

@@ -1,5 +1,6 @@
 //! Fault injection into servers, their disks and their network.
 
+pub mod clock;
 pub mod damage;
 mod dialer;
 pub mod failpoints;

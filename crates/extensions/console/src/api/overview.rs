@@ -1,33 +1,32 @@
 //! The state of the cluster.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::AlarmType;
-use api::stelepb::{BackupStatusResponse, LimitUsage};
-use auto_defrag::GrowthWarning;
-use bytes::Bytes;
+use api::stelepb::{BackupStatusResponse, LimitUsage, TopRequest, TopResponse};
+use findings::{Contact, Contents, Facts, Member};
 use futures_util::future::join;
 use member_api::{Caller, Frontend};
-use mvcc::KeyRanges;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use crate::Console;
-use crate::findings::{ELECTION_PERIOD, Facts};
 use crate::graphs::unix_time;
-use crate::statuses::MemberStatus;
 use crate::wire::Response;
 
 /// How long the members' statuses are reused, so that open pages do not multiply the requests to
 /// peers.
 const SURVEY_LIFETIME: Duration = Duration::from_secs(2);
-const BACKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// An older survey says nothing about the present, so the next one starts afresh.
+const MAX_SURVEY_AGE: Duration = Duration::from_secs(15);
+/// The timeout for the state of the backups, the top lists and the contents of the database.
+const DETAIL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the other members have reported.
+/// What the members have reported.
 #[derive(Clone)]
 struct Reports {
-    members: Vec<MemberStatus>,
+    members: Vec<Member>,
     /// `None` if the request timed out, and an error if no member writes backups.
     backup: Option<Result<BackupStatusResponse, api::Error>>,
 }
@@ -39,13 +38,13 @@ pub(crate) struct Survey(Mutex<Option<(Instant, Reports)>>);
 impl<F: Frontend> Console<F> {
     async fn reports(&self) -> Reports {
         let mut cached = self.survey.0.lock().await;
-        if let Some((at, reports)) = &*cached
-            && at.elapsed() < SURVEY_LIFETIME
-        {
-            return reports.clone();
-        }
-        let backup = tokio::time::timeout(BACKUP_TIMEOUT, self.sources.backups.status());
-        let (members, backup) = join(self.sources.member_statuses(), backup).await;
+        let previous = match &*cached {
+            Some((at, reports)) if at.elapsed() < SURVEY_LIFETIME => return reports.clone(),
+            Some((at, reports)) if at.elapsed() < MAX_SURVEY_AGE => &reports.members[..],
+            _ => &[],
+        };
+        let backup = timeout(DETAIL_TIMEOUT, self.sources.backups.status());
+        let (members, backup) = join(self.sources.survey(previous), backup).await;
         let reports = Reports {
             members,
             backup: backup.ok(),
@@ -70,125 +69,128 @@ impl<F: Frontend> Console<F> {
         view.leader()
     }
 
-    /// Returns the size of the live keys during a NOSPACE alarm, which alone needs it.
-    async fn live_bytes(&self) -> Result<u64, api::Error> {
-        if !self.sources.view.has_no_space() {
-            return Ok(0);
+    async fn clients_of(&self, member: &Member) -> Option<TopResponse> {
+        let reporter = &self.sources.reporter;
+        let request = TopRequest {
+            window_seconds: 1,
+            limit: 1,
+        };
+        if member.id == self.sources.view.id {
+            return timeout(DETAIL_TIMEOUT, reporter.top(request))
+                .await
+                .ok()?
+                .ok();
         }
-        let store = Arc::clone(self.sources.inspector.store());
-        let all = KeyRanges(vec![(Bytes::new(), None)]);
-        let sum = move || store.browser().children(&all, b"", b"", 0).total.live_bytes;
-        self.sources.inspector.inspect(sum).await
+        let top = reporter.fetch_top(&member.peer_urls, request, DETAIL_TIMEOUT);
+        top.await.ok()?
     }
 
-    /// Returns the two reports that name keys, and whether the caller is root and so may see the names.
-    async fn key_reports(
-        &self,
-        caller: &Caller,
-    ) -> (Option<GrowthWarning>, Option<prefix_limits::Status>, bool) {
+    /// Adds the facts that name keys and clients, if the caller is root. Returns whether it is.
+    async fn add_names(&self, facts: &mut Facts, caller: &Caller) -> bool {
+        let top = match facts.busiest_member() {
+            Some(member) => self.clients_of(member).await,
+            None => None,
+        };
         let growth = self.sources.space.growth_warning();
         let limits = self.sources.limits.as_ref().map(|limits| limits.status());
         // The reports may describe a snapshot that is still being installed, and the overview must not
         // wait for that. The check follows them, so that its permissions are no older than they are.
-        let has_names = growth.is_some() || limits.is_some();
-        let is_root = !(has_names && self.member.is_rebuilding()) && self.is_root(caller).await;
-        (growth, limits, is_root)
+        let has_names = growth.is_some() || limits.is_some() || top.is_some();
+        if has_names && self.member.is_rebuilding() || !self.is_root(caller).await {
+            return false;
+        }
+        let limits = limits.unwrap_or_default();
+        facts.top = top;
+        facts.growing_prefix = growth.map_or_default(|growth| growth.prefix.to_vec());
+        facts.limits = limits.limits;
+        facts.limits_error = limits.file_error.unwrap_or_default();
+        if facts.needs_contents() {
+            let contents = Contents::measure(|request| self.member.usage(caller, request));
+            facts.contents = timeout(DETAIL_TIMEOUT, contents)
+                .await
+                .ok()
+                .and_then(Result::ok);
+        }
+        true
     }
 
     /// Reports what any user can learn from the Status call and `/metrics`. Only root sees key
-    /// names, file names and the backups.
+    /// names, file names, clients and the backups.
     pub(super) async fn overview(&self, caller: &Caller) -> Response {
-        let Reports {
-            mut members,
-            backup,
-        } = self.reports().await;
-        let gauges = self.member.gauges();
-        let (mut growth, limits, is_root) = self.key_reports(caller).await;
-        let backup = backup.filter(|_| is_root);
-        if !is_root {
-            if let Some(growth) = &mut growth {
-                growth.prefix.clear();
-            }
-            let vitals = members.iter_mut().map(|status| &mut status.vitals);
-            let files = vitals.flat_map(|vitals| &mut vitals.certificates);
-            files.for_each(|file| file.path.clear());
-        }
-        let facts = Facts {
-            id: self.sources.view.id,
-            leader: self.leader().await,
-            leader_changes: self
-                .graphs
-                .recent_leader_changes(gauges.leader_changes, ELECTION_PERIOD),
-            is_auth_enabled: self.sources.inspector.is_auth_enabled(),
-            are_paths_hidden: !is_root,
-            now: unix_time() as i64,
-            quota: gauges.quota_bytes,
-            live_bytes: self.live_bytes().await?,
-            revision: gauges.current_revision,
-            compacted: gauges.compact_revision.max(0),
-            slow_watchers: gauges.slow_watchers,
+        let Reports { members, backup } = self.reports().await;
+        let mut facts = Facts {
             members,
-            alarms: self.member.alarms(),
-            growth,
-            prefixes: limits.filter(|_| is_root).unwrap_or_default(),
-            backup_error: backup
-                .iter()
-                .flatten()
-                .map(|status| &*status.error)
-                .collect(),
+            now: unix_time() as i64,
+            needs_login: self.sources.inspector.is_auth_enabled(),
+            ..Facts::default()
         };
-        let alarms = facts
-            .alarms
+        let is_root = self.add_names(&mut facts, caller).await;
+        let backup = backup.filter(|_| is_root);
+        if let Some(Ok(status)) = &backup {
+            facts.backup_error.clone_from(&status.error);
+        }
+        if !is_root {
+            facts.members.iter_mut().for_each(hide_paths);
+        }
+        let diagnosis = facts.diagnose();
+        let gauges = self.member.gauges();
+        let alarms = self.member.alarms();
+        let alarms = alarms.iter().map(|alarm| alarm.alarm().as_str_name());
+        let leader = if facts.has_quorum() {
+            self.sources.view.leader()
+        } else {
+            0
+        };
+        let members = facts
+            .members
             .iter()
-            .map(|alarm| AlarmType::as_str_name(&alarm.alarm()));
+            .map(|one| member(&facts, one, self.sources.view.id, leader));
         Ok(json!({
             "cluster_id": format!("{:x}", self.sources.view.cluster_id),
             "stele_version": self.options.version,
             "stele_commit": self.options.commit,
             "cluster_version": self.member.versions().cluster,
             "term": self.member.header().raft_term,
-            "revision": facts.revision,
-            "compacted": facts.compacted,
+            "revision": gauges.current_revision,
+            "compacted": gauges.compact_revision.max(0),
             "size": gauges.db_size,
             "in_use": gauges.db_size_in_use,
             "quota": gauges.quota_bytes,
-            "alarms": alarms.collect::<std::collections::BTreeSet<_>>(),
-            "members": facts.members.iter().map(|status| member(&facts, status)).collect::<Value>(),
+            "alarms": alarms.collect::<BTreeSet<_>>(),
+            "members": members.collect::<Value>(),
             "backup": backup.map(|status| backup_state(status.ok().as_ref())),
-            "limits": facts.prefixes.limits.iter().map(limit).collect::<Value>(),
-            "findings": without_logins(json!(facts.findings())),
+            "limits": facts.limits.iter().map(limit).collect::<Value>(),
+            "findings": diagnosis.findings,
+            "unchecked": diagnosis.unchecked,
             "samples": self.graphs.samples(),
         }))
     }
 }
 
-/// Hides the user names and passwords of the URLs in `value`, as the log does.
-fn without_logins(value: Value) -> Value {
-    match value {
-        Value::String(text) => logging::redact_userinfo(&text).into(),
-        Value::Array(items) => items.into_iter().map(without_logins).collect(),
-        Value::Object(fields) => {
-            let hide = |(name, value): (String, Value)| (name, without_logins(value));
-            Value::Object(fields.into_iter().map(hide).collect())
+fn hide_paths(member: &mut Member) {
+    if let Contact::Responds(observation) = &mut member.contact {
+        for certificate in &mut observation.latest.certificates {
+            certificate.path = None;
         }
-        other => other,
     }
 }
 
-fn member(facts: &Facts, status: &MemberStatus) -> Value {
-    let member = &status.member;
+fn member(facts: &Facts, member: &Member, local: u64, leader: u64) -> Value {
+    let report = member.report();
+    let measured = report.filter(|report| report.has_metrics);
+    let url = (!member.endpoint.is_empty()).then(|| logging::redact_userinfo(&member.endpoint));
     json!({
         "id": format!("{:x}", member.id),
         "name": member.name,
-        "client_urls": without_logins(json!(member.client_urls)),
-        "is_local": member.id == facts.id,
-        "is_leader": member.id == facts.leader,
+        "client_urls": url.as_slice(),
+        "is_local": member.id == local,
+        "is_leader": member.id == leader,
         "is_learner": member.is_learner,
-        "is_stele": status.is_stele,
-        "version": status.version,
-        "lag": facts.lag(status),
-        "size": status.space.map(|space| space.size),
-        "in_use": status.space.map(|space| space.in_use),
+        "is_stele": member.reports(|report| report.is_stele),
+        "version": report.map(|report| &report.version),
+        "lag": facts.lag(member),
+        "size": measured.map(|report| report.size),
+        "in_use": measured.map(|report| report.in_use),
     })
 }
 

@@ -6,6 +6,9 @@ import { copyButton } from "../clipboard.js";
 import { badge, card, h, heading, live, meter, note, table, update } from "../dom.js";
 import { count, duration, plural, short, size } from "../format.js";
 
+/** The findings are withdrawn if their refresh takes this many milliseconds. */
+const MAX_REFRESH_MILLIS = 3000;
+
 /**
  * @param {string} title @param {string} value @param {string | false} tone The color of a problem.
  * @param {import("../dom.js").Content[]} details
@@ -75,22 +78,45 @@ function tiles(data) {
   ];
 }
 
-/** @param {Finding} finding */
-function findingView({ severity, title, detail, command }) {
+/** @param {{advice: string, command: string}} step */
+function stepView({ advice, command }) {
   // A refresh keeps the button and changes the command beside it.
   const copy = copyButton((button) => button.previousSibling?.textContent ?? "");
-  return h(
-    "article",
-    `finding ${severity}`,
-    h("h3", "", badge(severity, severity), title),
-    h("p", "", detail),
+  return [
+    advice && h("p", "", advice),
     command && h("div", "command", h("pre", "", command), copy),
-  );
+  ];
 }
+
+/** @param {Finding} finding */
+const findingView = (finding) =>
+  h(
+    "article",
+    `finding ${finding.severity}`,
+    h("h3", "", badge(finding.severity, finding.severity), finding.title),
+    finding.evidence && h("p", "", finding.evidence),
+    ...stepView(finding),
+    ...(finding.otherwise ? stepView(finding.otherwise) : []),
+  );
+
+/** @param {string} tone @param {string} verdict @param {string} text */
+const verdictView = (tone, verdict, text) =>
+  h("div", `finding ${tone}`, h("h3", "", badge(verdict, tone === "good" ? "accent" : tone), text));
+
+/** @param {Overview} data @param {Session} session */
+const findingsView = ({ findings, unchecked }, session) => [
+  findings.every((finding) => finding.severity === "note") &&
+    verdictView("good", "healthy", "Nothing needs attention"),
+  ...findings.map(findingView),
+  credentialsHint(findings, session),
+  ...unchecked.map((gap) => note(`Not checked: ${gap}.`)),
+];
 
 /** Says what the commands need besides their text. @param {Finding[]} findings @param {Session} session */
 function credentialsHint(findings, session) {
-  const commands = findings.map((finding) => finding.command).join();
+  const commands = findings
+    .flatMap((finding) => [finding.command, finding.otherwise?.command])
+    .join();
   const variables = [
     commands.includes("https://") && "ETCDCTL_CACERT",
     session.certificate !== null && "ETCDCTL_CERT, ETCDCTL_KEY",
@@ -184,21 +210,23 @@ export function overviewPage({ session, signal }) {
   const [summary, findings, members] = [h("div", "tiles"), h("div", "stack"), card("")];
   const limits = card("");
   const title = heading("Overview", "\u00a0");
+  const withdrawFindings = () =>
+    update(findings, [verdictView("warning", "unknown", "This member does not report its state")]);
   const { element } = live(2000, signal, async () => {
-    const data = await call("overview", {}, signal);
+    const timer = setTimeout(withdrawFindings, MAX_REFRESH_MILLIS);
+    const data = await call("overview", {}, signal)
+      .catch((error) => {
+        withdrawFindings();
+        throw error;
+      })
+      .finally(() => clearTimeout(timer));
     const name = data.members.find((member) => member.is_local)?.name;
     const build = `Stele ${data.stele_version}, commit ${data.stele_commit.slice(0, 12)}`;
     title
       .querySelector("p")
       ?.replaceChildren(`Cluster ${data.cluster_id}, as seen by member ${name} (${build})`);
     update(summary, tiles(data));
-    const healthy = h(
-      "div",
-      "finding good",
-      h("h3", "", badge("healthy", "accent"), "Nothing needs attention"),
-    );
-    const hint = credentialsHint(data.findings, session);
-    update(findings, data.findings.length ? [...data.findings.map(findingView), hint] : [healthy]);
+    update(findings, findingsView(data, session));
     const titles = ["Name", "Role", "Version", "Client URL", "#Lag", "#In use", "#File"];
     update(members, [
       h("h2", "", plural(data.members.length, "member")),

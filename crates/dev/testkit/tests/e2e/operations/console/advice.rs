@@ -11,8 +11,9 @@ use testkit::certs::Ca;
 use testkit::grpc::Clients;
 use testkit::inject::damage;
 use testkit::ports::Port;
-use testkit::{Builder, Cluster, Etcdctl, Server, etcdctl, own, third_party, wait};
+use testkit::{Builder, Cluster, Etcdctl, Server, etcdctl, need, own, third_party, wait};
 
+use super::browser::browser_script;
 use super::{Api, FLAGS, MutualTls};
 use crate::operations::prefix_limits::Limits;
 use crate::operations::{enable_auth, json, retry, top};
@@ -40,11 +41,13 @@ impl Operator {
         findings.find(has_title).cloned()
     }
 
-    /// Waits for the finding with `title` in its title, and returns its command.
+    /// Waits for the finding with `title` in its title, and returns its first command.
     fn advice(&self, title: &str) -> String {
         let finding = wait::until(wait::TIMEOUT, || self.find(title));
         let finding = finding.unwrap_or_else(|| panic!("no finding {title:?}"));
-        finding["command"].as_str().unwrap().to_owned()
+        let commands = [&finding["command"], &finding["otherwise"]["command"]];
+        let mut commands = commands.into_iter().filter_map(Value::as_str);
+        commands.find(|it| !it.is_empty()).unwrap_or("").to_owned()
     }
 
     fn wait_until_gone(&self, title: &str) {
@@ -162,7 +165,7 @@ fn a_learners_page_helps_with_tls_passwords_and_a_member_down() {
     learner.wait_ready().unwrap();
     let operator = operator(&learner);
     cluster.servers[2].kill();
-    assert_eq!(operator.advice("m3 is unreachable"), "");
+    operator.advice("m3 is down");
 
     let value = "x".repeat(100_000);
     let is_full = || {
@@ -184,7 +187,7 @@ fn a_learners_page_helps_with_tls_passwords_and_a_member_down() {
     assert_eq!(operator.advice("4 voters"), "");
     // Without a quorum, etcdctl cannot log in.
     cluster.servers[1].kill();
-    assert_eq!(operator.advice("no leader"), "");
+    assert_eq!(operator.advice("quorum is lost"), "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -195,14 +198,34 @@ async fn a_learner_notices_that_its_leader_is_gone() {
     let mut cluster = Cluster::start(&[own::etcd()], &FLAGS);
     cluster.join(0, &own::etcd(), true).await;
     let operator = Operator::at(&cluster.servers[1]);
-    operator.wait_until_gone("no leader");
+    operator.wait_until_gone("quorum is lost");
     cluster.servers[0].kill();
-    operator.advice("no leader");
+    operator.advice("quorum is lost");
     assert_eq!(operator.api.ok("quorum", json!({}))["has_leader"], false);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn slow_syncs_elections_and_lag() {
+#[test]
+fn the_page_follows_a_divergence_a_full_database_and_a_hang() {
+    let mut script = need!(browser_script("findings"));
+    let args = ["--unsafe-no-fsync", "--quota-backend-bytes=2000000"];
+    let mut cluster = start_cluster(3, &args, |builder| builder);
+    let server = &mut cluster.servers[2];
+    retry(
+        &server.etcdctl(own::etcdctl()),
+        &["put", "config", "intact value"],
+    );
+    server.stop();
+    assert!(damage::replace(server.data_dir(), "intact value", "broken value") > 0);
+    server.respawn();
+    let server = &cluster.servers[0];
+    script.arg(own::etcdctl());
+    script.args([server.url(), server.pid().unwrap().to_string()]);
+    let output = etcdctl::finish(script, &[]);
+    assert_eq!(output.code, 0, "{}{}", output.out(), output.err());
+}
+
+#[test]
+fn a_slow_disk_and_the_graphs_of_latencies() {
     if third_party::skip_if_missing(&["curl"]) {
         return;
     }
@@ -210,21 +233,12 @@ async fn slow_syncs_elections_and_lag() {
     let slow = &cluster.servers[0];
     let operator = Operator::at(&cluster.servers[1]);
     let etcdctl = slow.etcdctl(own::etcdctl());
-    slow.syncs().delay("wal", Duration::from_millis(300));
-    cluster.move_leader(0).await;
-    for _ in 0..5 {
+    slow.syncs().delay("wal", Duration::from_millis(100));
+    for _ in 0..10 {
         retry(&etcdctl, &["put", "key", "value"]);
     }
-    // On a busy machine all disks may be slow, and then no member should take over.
-    let output = operator.follow("m1 has slow disk syncs");
-    let has_moved = output.contains("Leadership transferred");
-    assert!(has_moved || output.contains("PREFIX"), "{output}");
-
+    operator.advice("m1 has a slow disk");
     slow.syncs().clear();
-    for leader in [1, 2, 1, 2, 1, 2, 1, 2, 1] {
-        cluster.move_leader(leader).await;
-    }
-    assert_eq!(operator.advice("Frequent elections"), "");
     let has_latencies = |sample: &Value| sample["sync_p99"].is_u64() && sample["peer_max"].is_u64();
     wait::until(wait::TIMEOUT, || {
         retry(&etcdctl, &["put", "key", "value"]);
@@ -236,22 +250,6 @@ async fn slow_syncs_elections_and_lag() {
             .then_some(())
     })
     .expect("the graphs have data");
-
-    slow.syncs().delay("wal", Duration::from_hours(1));
-    let mut writers = tokio::task::JoinSet::new();
-    for _ in 0..52 {
-        let mut clients = Clients::new(&cluster.servers[1].url());
-        writers.spawn(async move {
-            let mut written = 0;
-            while written < 100 {
-                written += usize::from(clients.put("/busy/key", "value").await.is_ok());
-            }
-        });
-    }
-    tokio::time::timeout(2 * wait::TIMEOUT, writers.join_all())
-        .await
-        .unwrap();
-    assert!(operator.follow("entries behind").contains("/busy/"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -270,13 +268,13 @@ async fn the_corrupt_alarm_and_the_loss_of_the_quorum() {
     clients.maintenance.alarm(alarm).await.unwrap();
     cluster.servers[2].kill();
     let operator = Operator::at(&cluster.servers[0]);
-    operator.advice("m3 is unreachable");
-    let urls = [0, 1].map(|member| cluster.servers[member].url());
-    let has_both = |output: String| urls.iter().all(|url| output.contains(url)).then_some(());
-    wait::until(wait::TIMEOUT, || has_both(operator.follow("data differs"))).unwrap();
+    assert!(operator.advice("CORRUPT alarm").ends_with("endpoint diff"));
+    let disarm = operator.find("CORRUPT alarm").unwrap()["otherwise"]["command"].clone();
+    operator.paste(disarm.as_str().unwrap()).ok();
+    operator.wait_until_gone("CORRUPT alarm");
 
     cluster.servers[1].kill();
-    assert!(operator.follow("no leader").contains("RAFT INDEX"));
+    operator.advice("quorum is lost");
     assert_eq!(operator.api.ok("quorum", json!({}))["has_leader"], false);
 }
 
@@ -458,7 +456,7 @@ fn expiring_certificates_of_any_member() {
     cluster.servers[0].add_arg("--enable-console");
     cluster.servers[0].restart().unwrap();
     let operator = Operator::at(&cluster.servers[0]);
-    let title = "certificate of member m2 expires within 10 days";
+    let title = "certificate of m1 and m2 expires in 10 days";
     operator.advice(title);
     if Command::new("openssl").arg("version").output().is_ok() {
         let output = operator.follow(title);
@@ -496,5 +494,5 @@ fn a_prefix_at_its_limit_and_a_bad_limits_file() {
     enable_auth(&etcdctl);
     let overview = operator.api.signed_in("ann").ok("overview", json!({}));
     assert_eq!(overview["limits"], json!([]));
-    assert!(!overview["findings"].to_string().contains("limit"));
+    assert!(!overview["findings"].to_string().contains("(full)"));
 }
