@@ -124,13 +124,23 @@ impl Bootstrap<'_> {
         if !self.config.chooses_release() {
             return self.configured_release();
         }
-        let (origin, members, timeout) = match place {
-            Placement::Initial(members) => (Origin::NewCluster, members, PROBE_TIMEOUT),
-            Placement::Existing { members, .. } => (Origin::Unknown, members, self.join_timeout()),
+        let (origin, members) = match place {
+            Placement::Initial(members) => (Origin::NewCluster, members),
+            Placement::Existing { members, .. } => (Origin::Unknown, members),
         };
         let mut peers = members.clone();
         peers.retain(|member| member.name != self.config.name);
-        accept(choose(origin, self.ask_releases(&peers, timeout)?))
+        self.follow_peers(origin, &peers)
+    }
+
+    /// Returns the release of a member without an agreed version.
+    fn follow_peers(&self, origin: Origin, peers: &[Member]) -> Result<Version, StartError> {
+        // Only a member that depends on a response waits for a slow peer.
+        let timeout = match origin {
+            Origin::NewCluster | Origin::Release(_) => PROBE_TIMEOUT,
+            Origin::Before3_5 | Origin::Since3_6 | Origin::Unknown => self.join_timeout(),
+        };
+        accept(choose(origin, self.ask_releases(peers, timeout)?))
     }
 
     fn ask_releases(&self, peers: &[Member], timeout: Duration) -> Result<Reports, StartError> {
@@ -178,8 +188,7 @@ impl Files<'_> {
         let members = members_after(&stored.members, &log, 0, u64::MAX);
         let origin = self.origin(stored.applied, &members, &log);
         let peers = self.peers_among(&members);
-        let reports = self.bootstrap.ask_releases(&peers, PROBE_TIMEOUT)?;
-        accept(choose(origin, reports))
+        self.bootstrap.follow_peers(origin, &peers)
     }
 
     /// Reads the database that the start will use, which may be a received one that is not installed
