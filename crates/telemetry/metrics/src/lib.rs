@@ -92,7 +92,6 @@ pub struct Metrics {
     scrapes: IntCounter,
     scrapes_in_flight: IntGauge,
     scraped: ScrapedGauges,
-    tls: std::sync::OnceLock<TlsMetrics>,
 }
 
 impl Metrics {
@@ -136,7 +135,6 @@ impl Metrics {
                 "Requests for this page that are in progress.",
             ),
             scraped: ScrapedGauges::new(&factory),
-            tls: std::sync::OnceLock::new(),
             registry,
         }
     }
@@ -154,13 +152,6 @@ impl Metrics {
         if let Err(error) = metrics.register(&self.registry) {
             tracing::error!(%error, "metrics of certificates are not shown");
         }
-        self.tls.get_or_init(|| metrics.clone());
-    }
-
-    /// Returns the port, the material and the Unix time of each series of
-    /// `stele_tls_expiry_timestamp_seconds`.
-    pub fn tls_expiries(&self) -> Vec<(String, String, i64)> {
-        self.tls.get().map_or_default(TlsMetrics::expiries)
     }
 
     /// Adds `stele_build_info`. Must be called only once.

@@ -1,6 +1,5 @@
 //! TLS metrics, with the prefix `stele_` because etcd has none.
 
-use prometheus::core::Collector as _;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts};
 use tls::{Material, Observer};
 
@@ -57,23 +56,6 @@ impl TlsMetrics {
         registry.register(&self.loads)?;
         registry.register(&self.failures)?;
         registry.register(&self.rejected)
-    }
-
-    /// Returns the port, the material and the Unix time of each expiry.
-    pub(super) fn expiries(&self) -> Vec<(String, String, i64)> {
-        let families = self.expiry.collect();
-        let all = families
-            .iter()
-            .flat_map(prometheus::proto::MetricFamily::get_metric);
-        all.map(|series| {
-            let label = |name| {
-                let found = series.get_label().iter().find(|pair| pair.name() == name);
-                found.map_or_else(String::new, |pair| pair.value().to_owned())
-            };
-            let expires_at = series.get_gauge().get_value() as i64;
-            (label("port"), label("material"), expires_at)
-        })
-        .collect()
     }
 
     /// Returns the observer for one kind of port: `client`, `peer`, `metrics`, or `dial` for
