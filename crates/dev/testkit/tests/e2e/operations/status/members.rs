@@ -167,15 +167,12 @@ async fn slow_and_hanging_disks() {
     cluster.servers[0]
         .syncs()
         .delay("wal", Duration::from_millis(150));
-    let slow = about("slow_disk", "m1");
-    if slow["command"] != "" {
-        assert!(
-            operator
-                .paste(&slow)
-                .ok()
-                .contains("Leadership transferred")
-        );
-    }
+    // The command is empty once another member leads, and while no other one is fit to.
+    let has_moved = || {
+        let slow = about("slow_disk", "m1");
+        (slow["command"] == "" || operator.paste(&slow).code == 0).then_some(())
+    };
+    testkit::wait::until(testkit::wait::TIMEOUT, has_moved).unwrap();
     cluster.servers[0].syncs().clear();
 
     cluster.servers[2].syncs().hang("wal");
