@@ -147,6 +147,9 @@ calls! {
     top(stelepb::TopRequest) -> stelepb::TopResponse, Safe, "/stelepb.Inspect/Top";
     /// Returns the keys and bytes under each child of a prefix. etcd does not have this method.
     usage(stelepb::UsageRequest) -> stelepb::UsageResponse, Safe, "/stelepb.Inspect/Usage";
+    /// Like [`Client::range`], but needs the root role, and also reads a member that has withdrawn; see
+    /// [`Client::at`]. etcd does not have this method.
+    stored_range(pb::RangeRequest) -> pb::RangeResponse, Safe, "/stelepb.Inspect/StoredRange";
 
     /// Returns the serving status of a service. The empty name means the whole server.
     health_check(health::HealthCheckRequest) -> health::HealthCheckResponse, Safe, "/grpc.health.v1.Health/Check";

@@ -24,7 +24,7 @@ const REV: Flag<i64> = Flag::int(
 pub(super) fn command() -> Command {
     Command::new(
         "endpoint <subcommand>",
-        "Queries the health, status, hash or activity of individual members",
+        "Queries the health, status, hash, keys or activity of individual members",
     )
     .shared_flag(&CLUSTER)
     .command(
@@ -54,6 +54,7 @@ pub(super) fn command() -> Command {
         .run(online(hash_kv)),
     )
     .command(super::top::command())
+    .command(super::diff::command())
 }
 
 async fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {

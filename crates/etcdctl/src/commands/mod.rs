@@ -9,6 +9,7 @@ mod compaction;
 mod console;
 mod defrag;
 mod del;
+mod diff;
 mod downgrade;
 mod du;
 mod elect;
@@ -19,15 +20,18 @@ mod lease;
 mod lock;
 mod make_mirror;
 mod member;
+mod member_argument;
 mod mirror_doubts;
 mod mirror_writer;
 mod move_leader;
 mod put;
 mod role;
 mod snapshot;
+mod status;
 mod targets;
 mod top;
 mod txn;
+mod undelete;
 mod user;
 mod utility;
 mod watch;
@@ -78,6 +82,8 @@ pub fn program() -> Program {
         .command(utility::options().group(UTILITY))
         .command(du::command().group(KEYS))
         .command(console::command().group(UTILITY))
+        .command(status::command().group(CLUSTER))
+        .command(undelete::command().group(KEYS))
         .retired(
             "cluster-health",
             "etcd 3 has no `cluster-health`: use `etcdctl endpoint health --cluster`",

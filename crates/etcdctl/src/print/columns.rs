@@ -4,7 +4,7 @@ use super::Lines;
 
 /// Returns `name` as it is if it consists of printable characters, and quoted with Go's escapes
 /// otherwise. Keys and user names come from clients, and must not control the terminal.
-pub(super) fn printable(name: &[u8]) -> String {
+pub(crate) fn printable(name: &[u8]) -> String {
     let quoted = go_compat::quote_bytes(name);
     let inner = &quoted[1..quoted.len() - 1];
     if inner.as_bytes() == name {
@@ -15,7 +15,7 @@ pub(super) fn printable(name: &[u8]) -> String {
 }
 
 /// Adds a heading line and the rows. The first `numbers` columns are aligned to the right.
-pub(super) fn write<const N: usize>(
+pub(crate) fn write<const N: usize>(
     lines: &mut Lines,
     headings: [&str; N],
     numbers: usize,

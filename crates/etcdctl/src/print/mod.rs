@@ -7,6 +7,7 @@
 mod auth;
 mod columns;
 mod decoded;
+mod diff;
 mod endpoint;
 mod fields;
 mod json;
@@ -23,7 +24,9 @@ mod usage;
 use std::fmt;
 
 pub use auth::{RoleInfo, UserInfo, permission_revoked};
+pub(crate) use columns::{printable, write as write_columns};
 pub use decoded::{Decoded, as_pair};
+pub use diff::{DiffReport, Difference, Holding};
 pub use endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
 pub use fields::Fields;
 pub use json::{Json, JsonFields, Object};
@@ -33,7 +36,7 @@ pub use lines::Lines;
 pub use maintenance::{Acknowledged, Downgraded, LeaderMoved};
 pub use member::MemberChanged;
 pub use top::{EndpointTop, TopOrder};
-pub use usage::PrefixUsage;
+pub use usage::{PrefixUsage, UsageLevel};
 
 /// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

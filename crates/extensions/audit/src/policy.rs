@@ -27,7 +27,7 @@ impl Class {
             }
             Range | RangeStream | LeaseTimeToLive | LeaseLeases | MemberList | Hash | HashKv
             | AuthStatus | UserGet | UserList | RoleGet | RoleList | Leader | Observe | Top
-            | Usage | BackupStatus => Self::Read,
+            | Usage | StoredRange | BackupStatus => Self::Read,
             Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke | Lock | Unlock | Campaign
             | Proclaim | Resign => Self::Write,
             Compact | MemberAdd | MemberRemove | MemberUpdate | MemberPromote | Alarm

@@ -120,6 +120,7 @@ methods! {
     Resign = "v3electionpb.Election" / "Resign" Unary;
     Top = "stelepb.Inspect" / "Top" Unary;
     Usage = "stelepb.Inspect" / "Usage" Unary;
+    StoredRange = "stelepb.Inspect" / "StoredRange" Unary;
     BackupStatus = "stelepb.Backup" / "Status" Unary;
     BackupNow = "stelepb.Backup" / "Now" Unary;
     HealthCheck = "grpc.health.v1.Health" / "Check" Unary;
@@ -132,7 +133,9 @@ impl Method {
     /// Conf changes do not count, and neither do calls that begin with a linearizable read.
     pub fn proposes(self, request: &dyn std::any::Any) -> bool {
         match self {
-            Self::Txn => (request.downcast_ref()).is_some_and(|txn| !crate::is_read_only(txn)),
+            Self::Txn => request
+                .downcast_ref()
+                .is_some_and(|txn| !crate::is_read_only(txn)),
             Self::Put
             | Self::DeleteRange
             | Self::Compact

@@ -3,12 +3,15 @@
 use std::time::Instant;
 
 use api::stelepb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
-use member_api::{Frontend, Requirement};
+use http::Response;
+use member_api::{Caller, Frontend, Requirement};
 use tonic::Status;
 
+use super::body::ResponseBody;
 use super::call::Call;
 use super::services::{Needs, Services};
 use super::tally::Tally;
+use super::validate;
 
 impl<F: Frontend> Services<F> {
     pub(super) async fn top(&self, call: &mut Call, tally: &Tally) -> Result<TopResponse, Status> {
@@ -42,5 +45,18 @@ impl<F: Frontend> Services<F> {
         let caller = call.caller();
         self.member.authorize(&caller, Requirement::Root).await?;
         Ok(self.member.usage(&caller, request).await?)
+    }
+
+    pub(super) async fn stored_range(&self, call: Box<Call>) -> Response<ResponseBody> {
+        self.unary_body(call, async |call, tally| {
+            let request = self.receive_with(call, tally, Needs::of_range).await?;
+            validate::range(&request)?;
+            // A quarantine lets the member's own requests pass.
+            let read = || self.member.begin_range(&Caller::Root, request);
+            let caller = call.caller();
+            let partial = self.member.read_as(&caller, Requirement::Root, read);
+            self.body(partial.await?, tally, Some(call))
+        })
+        .await
     }
 }

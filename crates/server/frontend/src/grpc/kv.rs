@@ -37,7 +37,7 @@ impl<F: Frontend> Services<F> {
 
     /// Returns the body for a response, which is sent in chunks if it is large. `read` is the call,
     /// unless it may have written.
-    fn body(
+    pub(super) fn body(
         &self,
         partial: Partial<impl HasPairs + 'static>,
         tally: &Tally,
@@ -58,15 +58,10 @@ impl<F: Frontend> Services<F> {
     }
 
     async fn range_body(&self, call: &mut Call, tally: &Tally) -> Result<ResponseBody, Status> {
-        let needs = |range: &pb::RangeRequest| {
-            if range.serializable {
-                Needs::LocalData
-            } else {
-                Needs::Cluster
-            }
-        };
         let is_local = |range: &_| validate::range(range).is_err();
-        let request = self.receive_or_refuse(call, tally, needs, is_local).await?;
+        let request = self
+            .receive_or_refuse(call, tally, Needs::of_range, is_local)
+            .await?;
         validate::range(&request)?;
         let span = trace::range(tally, &request);
         let partial = self.member.begin_range(&call.caller(), request).await?;

@@ -247,6 +247,7 @@ impl<F: Frontend> Services<F> {
             Method::Resign => unary!(resign),
             Method::Top => unary!(top),
             Method::Usage => unary!(usage),
+            Method::StoredRange => erase(self.stored_range(call)).await,
             Method::BackupStatus => unary!(backup_status),
             Method::BackupNow => unary!(backup_now),
             Method::HealthCheck => unary!(health_check),
@@ -514,6 +515,14 @@ pub(super) enum Needs {
 }
 
 impl Needs {
+    pub(super) const fn of_range(range: &api::etcdserverpb::RangeRequest) -> Self {
+        if range.serializable {
+            Self::LocalData
+        } else {
+            Self::Cluster
+        }
+    }
+
     const fn of_stream(method: Method) -> Self {
         match method {
             Method::HealthWatch => Self::Nothing,

@@ -49,7 +49,7 @@ impl Relay for Service {
                 response.and_then(|response| self.time_to_live(&response))
             }
             // The responses would show the keys of all namespaces.
-            Method::Top | Method::Usage if !self.namespace.is_empty() => Err(
+            Method::Top | Method::Usage | Method::StoredRange if !self.namespace.is_empty() => Err(
                 Status::unimplemented("grpc-proxy does not serve this call with --namespace"),
             ),
             Method::MemberList => match self.registry.members() {

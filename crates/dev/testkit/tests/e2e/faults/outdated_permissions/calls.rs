@@ -42,7 +42,9 @@ const PATIENCE: Duration = Duration::from_millis(700);
 /// Returns the paths of all routes that are called.
 pub fn paths() -> Vec<String> {
     let grpc = Method::ALL.iter().map(|it| format!("/{}", it.full_name()));
-    let json = (json_gateway::ROUTES.iter()).map(|route| format!("/v3/{}", route.path));
+    let json = json_gateway::ROUTES
+        .iter()
+        .map(|route| format!("/v3/{}", route.path));
     let is_called = |path: &String| {
         let path = path.to_lowercase();
         !SKIPPED.split(' ').any(|part| path.contains(part))
@@ -59,7 +61,7 @@ fn grpc_request(method: Method) -> Vec<u8> {
         ..Default::default()
     };
     match method {
-        Method::Range | Method::RangeStream => range.encode_to_vec(),
+        Method::Range | Method::RangeStream | Method::StoredRange => range.encode_to_vec(),
         Method::Txn => {
             let request = Some(pb::request_op::Request::RequestRange(range));
             let txn = pb::TxnRequest {
@@ -114,6 +116,9 @@ fn json_request(path: &str, token: Option<&str>) -> Vec<u8> {
     });
     if path.ends_with("/changes") {
         body["from"] = 1.into();
+    }
+    if path == "/console/api/lease" {
+        body["id"] = format!("{LEASE:x}").into();
     }
     let login = token.map(|token| format!("Authorization: {token}\r\n"));
     let headers = login.unwrap_or_default() + "Content-Type: application/json\r\n";

@@ -27,7 +27,7 @@ const LAGGING: usize = 2;
 const FAILPOINTS: [&str; 2] = ["applyAfterOpenSnapshot", "applyAfterRestoreKeys"];
 
 /// The routes that show the secret, or data about the keys, to root.
-const READERS: [&str; 30] = [
+const READERS: [&str; 32] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
     "/etcdserverpb.KV/Txn",
@@ -40,6 +40,7 @@ const READERS: [&str; 30] = [
     "/v3electionpb.Election/Leader",
     "/v3electionpb.Election/Observe",
     "/stelepb.Inspect/Usage",
+    "/stelepb.Inspect/StoredRange",
     "/v3/kv/range",
     "/v3/kv/txn",
     "/v3/watch",
@@ -55,6 +56,7 @@ const READERS: [&str; 30] = [
     "/console/api/value",
     "/console/api/history",
     "/console/api/changes",
+    "/console/api/lease",
     "/console/api/leases",
     "/console/api/top",
     "/console/api/access",

@@ -1,0 +1,177 @@
+//! The members to compare, and the call through which each one is read.
+
+use std::io::Write as _;
+
+use api::etcdserverpb::{MemberListRequest, RangeRequest, RangeResponse, ResponseHeader};
+use cli::Failure;
+use client::{Client, Code, Config, Error};
+use futures_util::future::{join_all, select_ok};
+
+use crate::Ctl;
+use crate::commands::targets::{CLUSTER, is_unsupported};
+use crate::print::printable;
+
+/// The largest response with several keys, in bytes. It bounds the memory for each member.
+const MAX_PAGE_BYTES: usize = 16 << 20;
+
+/// A member that responds.
+pub(super) struct Member {
+    pub name: String,
+    /// Its revision when it was last asked.
+    pub revision: i64,
+    /// Rejects a response above [`MAX_PAGE_BYTES`] without receiving it.
+    bounded: Client,
+    /// For a single key, whose value may be larger than that.
+    unbounded: Client,
+    /// Whether it serves this user the call that also reads a withdrawn member.
+    serves_stored: bool,
+}
+
+impl Member {
+    /// Reads from this member's own data.
+    pub async fn read(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
+        let client = match request.limit {
+            1 => &self.unbounded,
+            _ => &self.bounded,
+        };
+        if self.serves_stored {
+            client.stored_range(request).await
+        } else {
+            client.range(request).await
+        }
+    }
+
+    /// Updates [`Self::revision`].
+    pub async fn refresh(&mut self, range: &RangeRequest) -> Result<(), Failure> {
+        let header = self.header(range).await.map_err(|it| self.failure(&it))?;
+        self.revision = header.revision;
+        Ok(())
+    }
+
+    /// Describes the failure of a read.
+    pub fn failure(&self, error: &Error) -> Failure {
+        let advice = if error.is(&api::Error::Compacted) {
+            "; try again, without a lagging member or with a narrower --prefix"
+        } else {
+            ""
+        };
+        Failure::error(format!("cannot read {}: {error}{advice}", self.name))
+    }
+
+    /// Reads the first key of the range, which needs no further permission and takes no time.
+    async fn header(&self, range: &RangeRequest) -> Result<ResponseHeader, Error> {
+        let request = RangeRequest {
+            key: range.key.clone(),
+            count_only: true,
+            serializable: true,
+            ..Default::default()
+        };
+        Ok(self.read(request).await?.header.unwrap_or_default())
+    }
+}
+
+/// Returns the members that respond, and the names of the others, whose errors it prints.
+pub(super) async fn connect(
+    ctl: &mut Ctl<'_>,
+    range: &RangeRequest,
+) -> Result<(Vec<Member>, Vec<String>), Failure> {
+    let config = ctl.config().await?;
+    let unbounded = ctl.client().await?.with_timeout(ctl.timeout());
+    let mut limited: Config = config.clone();
+    limited.max_send_bytes = 0;
+    limited.max_receive_bytes = MAX_PAGE_BYTES;
+    let bounded = Client::new(limited).await.map_err(Failure::error)?;
+    let bounded = bounded.with_timeout(ctl.timeout());
+    let list = unbounded.member_list(MemberListRequest::default()).await;
+    let list = list.map_err(Failure::error)?.members;
+    let name_of = |id: u64| {
+        let named = list.iter().find(|it| it.id == id && !it.name.is_empty());
+        let name = &named?.name;
+        let is_unique = list.iter().filter(|it| it.name == *name).count() == 1;
+        is_unique.then(|| printable(name.as_bytes()))
+    };
+    let label = |id| name_of(id).unwrap_or_else(|| format!("{id:x}"));
+    let targets: Vec<(String, Vec<String>)> = if ctl.flag(&CLUSTER) || config.endpoints.len() == 1 {
+        let members = list.iter();
+        members
+            .map(|it| (label(it.id), it.client_urls.clone()))
+            .collect()
+    } else {
+        let endpoints = config.endpoints.into_iter();
+        endpoints.map(|url| (url.clone(), vec![url])).collect()
+    };
+
+    let probes = targets.iter();
+    let probes = probes.map(|(_, urls)| probe_any(&bounded, &unbounded, urls, range));
+    let probed = join_all(probes).await;
+    let mut members: Vec<Member> = Vec::new();
+    let mut cluster_id = None;
+    let mut unread = Vec::new();
+    for ((target, _), result) in targets.into_iter().zip(probed) {
+        let checked = result.and_then(|(mut member, header)| {
+            member.name = label(header.member_id);
+            if *cluster_id.get_or_insert(header.cluster_id) != header.cluster_id {
+                return Err("it belongs to another cluster".to_owned());
+            }
+            // A proxy, or a URL such as localhost that several members advertise.
+            if members.iter().any(|other| other.name == member.name) {
+                return Err(format!("its URL leads to {}", member.name));
+            }
+            Ok(member)
+        });
+        match checked {
+            Ok(member) => members.push(member),
+            Err(reason) => {
+                writeln!(ctl.call.err, "Cannot read {target}: {reason}")?;
+                unread.push(target);
+            }
+        }
+    }
+    if members.len() < 2 {
+        return Err(Failure::error(
+            "a comparison needs two members that respond",
+        ));
+    }
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok((members, unread))
+}
+
+/// Returns the member behind the first of `urls` that responds.
+async fn probe_any(
+    bounded: &Client,
+    unbounded: &Client,
+    urls: &[String],
+    range: &RangeRequest,
+) -> Result<(Member, ResponseHeader), String> {
+    if urls.is_empty() {
+        return Err("it has not started yet".to_owned());
+    }
+    let probes = urls.iter();
+    let probes = probes.map(|url| Box::pin(probe(bounded, unbounded, url, range)));
+    let (first, _) = select_ok(probes).await.map_err(|it| it.to_string())?;
+    Ok(first)
+}
+
+async fn probe(
+    bounded: &Client,
+    unbounded: &Client,
+    url: &str,
+    range: &RangeRequest,
+) -> Result<(Member, ResponseHeader), Error> {
+    let mut member = Member {
+        name: String::new(),
+        revision: 0,
+        bounded: bounded.at(url)?,
+        unbounded: unbounded.at(url)?,
+        serves_stored: true,
+    };
+    let header = match member.header(range).await {
+        Err(error) if is_unsupported(&error) || error.code() == Code::PermissionDenied => {
+            member.serves_stored = false;
+            member.header(range).await?
+        }
+        result => result?,
+    };
+    member.revision = header.revision;
+    Ok((member, header))
+}
