@@ -1,4 +1,4 @@
-//! The last hour of the member's request rate, latencies, database size and elections.
+//! The last hour of the member's request rate, latencies and database size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,8 +38,6 @@ pub(crate) struct Sample {
     peer_max: Option<u64>,
     size: u64,
     in_use: u64,
-    #[serde(skip)]
-    leader_changes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -91,15 +89,6 @@ impl Graphs {
     pub fn samples(&self) -> VecDeque<Sample> {
         self.0.lock().clone()
     }
-
-    /// Returns how many of the member's `total` leader changes happened in the last `period`.
-    pub fn recent_leader_changes(&self, total: u64, period: Duration) -> u64 {
-        let samples = self.0.lock();
-        let start = unix_time().saturating_sub(period.as_secs());
-        let before = samples.iter().rfind(|sample| sample.time <= start);
-        // The first leader that a member learns of replaces none.
-        total.saturating_sub(before.map_or(0, |sample| sample.leader_changes).max(1))
-    }
 }
 
 /// Returns the Unix time in seconds.
@@ -146,6 +135,5 @@ fn sample(
         peer_max: round_trips.iter().copied().max(),
         size: gauges.db_size,
         in_use: gauges.db_size_in_use,
-        leader_changes: gauges.leader_changes,
     }
 }

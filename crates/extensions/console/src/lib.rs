@@ -10,9 +10,9 @@
 
 mod api;
 mod files;
-mod findings;
 mod graphs;
 mod origin;
+mod recent;
 mod reporter;
 mod statuses;
 mod syncs;

@@ -6,8 +6,9 @@ use testkit::{Cluster, Skip, cache, etcdctl, need, own, third_party};
 
 use super::FLAGS;
 
-/// Installs Playwright into `target` once, and returns the command that runs the browser script.
-fn browser_script() -> Result<Command, Skip> {
+/// Installs Playwright into `target` once, and returns the command that runs the script `name`.
+/// Each script has its own copy, because their tests run at the same time.
+pub(super) fn browser_script(name: &str) -> Result<Command, Skip> {
     if let Some(missing) = ["chromium", "node", "npm"]
         .iter()
         .find(|name| !third_party::is_installed(name))
@@ -16,7 +17,7 @@ fn browser_script() -> Result<Command, Skip> {
             "the console's browser test needs {missing}"
         )));
     }
-    let home = cache::dir("console-browser");
+    let home = cache::dir(&format!("console-{name}"));
     let source = cache::workspace().join("crates/extensions/console");
     let copy = |from: &str, to: &str| std::fs::copy(source.join(from), home.join(to)).unwrap();
     if std::fs::read(home.join(".stamp")).ok()
@@ -35,7 +36,7 @@ fn browser_script() -> Result<Command, Skip> {
         copy("package-lock.json", ".stamp");
     }
     // Node resolves packages relative to the script.
-    copy("tests/browser.js", "browser.js");
+    copy(&format!("tests/{name}.js"), "browser.js");
     let mut command = Command::new("node");
     command
         .arg(home.join("browser.js"))
@@ -46,7 +47,7 @@ fn browser_script() -> Result<Command, Skip> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_page_works_in_chromium() {
-    let mut script = need!(browser_script());
+    let mut script = need!(browser_script("browser"));
     let backups = tempfile::tempdir().unwrap();
     let backup_url = format!("--backup-url=file://{}", backups.path().display());
     let args = [
