@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 bin=$(scripts/tool.sh linters)/bin
 
 "$bin/shellcheck" --external-sources .ci/{check,install,run} scripts/{demo,install,lint,semver,site,test,test-runner,tool}.sh \
-  scripts/evidence/{,machine/}*.sh packaging/{,pgo/}*.sh packaging/debian/*
+  scripts/evidence/{,machine/}*.sh packaging/{,pgo/}*.sh packaging/debian/* crates/etcdutl/src/setup/templates/install.sh
 "$bin/ruff" format --no-cache --check packaging scripts/evidence
 "$bin/ruff" check --no-cache packaging scripts/evidence
 "$bin/ruff" format --no-cache --check --config packaging/ruff.toml interop/python/gateway_scenario.py

@@ -3,14 +3,21 @@
 mod anonymous;
 mod audit;
 mod auto_defrag;
+mod check_config;
 mod cold_reads;
 mod console;
 mod diagnosis;
 mod du;
+mod endpoint_diff;
 mod footprint;
+mod init;
+mod member_names;
 mod prefix_limits;
+mod status;
 mod top;
+mod undelete;
 mod url_passwords;
+mod volumes;
 
 use serde_json::Value;
 use testkit::{Etcdctl, wait};
