@@ -202,7 +202,8 @@ impl<'a> Graph<'a> {
     /// roles that it keeps but that must shrink before its password can change.
     pub(crate) fn unfinished_rotations(&self, done: &[bool]) -> BTreeMap<String, BTreeSet<String>> {
         let is_open = |life: Life| {
-            (life.until).is_some_and(|at| !done[at] && self.steps[at].is_early_removal())
+            life.until
+                .is_some_and(|at| !done[at] && self.steps[at].is_early_removal())
         };
         let mut found = BTreeMap::new();
         for (name, user) in &self.users {

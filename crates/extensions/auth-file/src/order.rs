@@ -124,7 +124,8 @@ impl<'a> Schedule<'a> {
     }
 
     fn choice_without_gap(&self, first: usize) -> Option<usize> {
-        (self.choices(first)).find(|at| self.graph.keeps_access(*at, &self.done))
+        self.choices(first)
+            .find(|at| self.graph.keeps_access(*at, &self.done))
     }
 
     /// Searches depth first, and returns whether it has made all early removals without a gap.
@@ -143,7 +144,10 @@ impl<'a> Schedule<'a> {
                 continue;
             }
             dead_ends.insert(self.done.clone());
-            let Some(len) = path.pop().filter(|_| dead_ends.len() < MAX_DEAD_ENDS) else {
+            if dead_ends.len() >= MAX_DEAD_ENDS {
+                return false;
+            }
+            let Some(len) = path.pop() else {
                 return false;
             };
             first = self.order[len] + 1;
@@ -168,7 +172,8 @@ impl<'a> Schedule<'a> {
             self.make_removal(at);
             self.advance();
         }
-        (self.order).extend((0..self.done.len()).filter(|at| !self.done[*at]));
+        self.order
+            .extend((0..self.done.len()).filter(|at| !self.done[*at]));
         self.order
     }
 }

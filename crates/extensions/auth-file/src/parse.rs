@@ -248,7 +248,9 @@ impl AuthFile {
     fn login(&mut self, name: &Spanned<String>) -> Result<Login, Error> {
         let path = self.path.with_file_name("").join(&name.value);
         // A regular file is read for each user, so that each gets its warnings.
-        if let Some(known) = self.logins.get(&path).filter(|_| !path.is_file()) {
+        if let Some(known) = self.logins.get(&path)
+            && !path.is_file()
+        {
             return Ok(known.clone());
         }
         let login = self.read_password(name, &path)?;

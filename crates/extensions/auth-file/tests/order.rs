@@ -113,7 +113,8 @@ impl Store {
                 }
                 role.push(new);
             }
-            AuthOp::RoleRevokePermission(it) => (roles.get_mut(&it.role)?)
+            AuthOp::RoleRevokePermission(it) => roles
+                .get_mut(&it.role)?
                 .retain(|old| old.key != it.key || old.range_end != it.range_end),
             _ => return None,
         }
@@ -216,7 +217,9 @@ fn check(file: &mut AuthFile, seed: u64) -> bool {
         );
         assert!(!(has_gap && hashes), "slow gap at {at}: {}", case());
         had_gap |= has_gap;
-        store = (store.after(&change.op)).unwrap_or_else(|| panic!("{at} fails: {}", case()));
+        store = store
+            .after(&change.op)
+            .unwrap_or_else(|| panic!("{at} fails: {}", case()));
         let mut excess = store.access() & !either;
         if at + 2 == changes.len() {
             excess &= !(u128::from(u16::MAX) << offset(CALLER, "rare"));

@@ -138,7 +138,9 @@ impl Search<'_> {
     fn descend(&mut self, parent: &[u8], levels: u8) {
         let all = KeyRanges(vec![(Bytes::new(), None)]);
         let mut next = Some(Bytes::new());
-        while let Some(from) = next.take().filter(|_| self.budget > 0) {
+        while self.budget > 0
+            && let Some(from) = next.take()
+        {
             let page = self
                 .store
                 .browser()

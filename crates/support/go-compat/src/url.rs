@@ -86,7 +86,7 @@ impl Url {
             }
         }
         let has_authority = !url.scheme.is_empty() || !rest.starts_with("///");
-        if let Some(after) = rest.strip_prefix("//").filter(|_| has_authority) {
+        if has_authority && let Some(after) = rest.strip_prefix("//") {
             let end = after.find('/').unwrap_or(after.len());
             url.set_authority(&after[..end])?;
             rest = &after[end..];

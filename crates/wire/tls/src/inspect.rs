@@ -144,7 +144,7 @@ impl Chain {
     fn verify(&self, authorities: &Authorities, usage: Usage) -> Result<(), Unverified> {
         let chain = Presented::parse(&self.0, usage)
             .map_err(|error| Unverified::Rejected(error.to_string()))?;
-        match (authorities.0).verify(&chain, UnixTime::now(), &algorithms()) {
+        match authorities.0.verify(&chain, UnixTime::now(), &algorithms()) {
             Ok(()) => Ok(()),
             // Verification reports an unsupported signature as an unknown authority.
             Err(VerifyError::UnknownAuthority) => {
@@ -203,7 +203,9 @@ pub fn rejected_by_peers(files: &TlsFiles, hosts: &[String]) -> Vec<(String, Str
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    (Protocol::default().provider()).signature_verification_algorithms
+    Protocol::default()
+        .provider()
+        .signature_verification_algorithms
 }
 
 fn check_rsa_bits(owner: &str, bits: usize) -> Result<(), String> {

@@ -15,7 +15,9 @@ const MAX_WARNED_CLIENTS: usize = 100;
 
 /// Returns why etcd rejects one of the certificates, if it is of a kind that only Stele accepts.
 pub(crate) fn rejected_by_etcd(certificates: &[CertificateDer<'_>]) -> Option<&'static str> {
-    (certificates.iter()).find_map(|der| Certificate::parse(der).ok()?.rejected_by_etcd())
+    certificates
+        .iter()
+        .find_map(|der| Certificate::parse(der).ok()?.rejected_by_etcd())
 }
 
 /// Warns if etcd rejects one of the certificates of the file at `path`.

@@ -130,7 +130,7 @@ impl Directory {
             root => root.map_err(failed("stat", &self.root))?,
         };
         let is_same = known.root == Some(root) && !known.was_missing;
-        if let Some(dir) = history_dir.filter(|_| !is_same) {
+        if !is_same && let Some(dir) = history_dir {
             let found = self.fs.id(&dir);
             found.map_err(|error| unmounted(&failed("stat", &dir)(error), Some(&dir)))?;
         }

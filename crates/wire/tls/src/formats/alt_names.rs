@@ -28,7 +28,9 @@ pub(crate) enum AltName<'a> {
 /// Parses the extension's value. A name with any other tag is skipped, even if it has the number of
 /// a known form.
 pub(crate) fn parse(mut value: Reader<'_>) -> Result<Vec<AltName<'_>>, String> {
-    let mut list = (value.sequence()).ok_or("x509: invalid subject alternative names")?;
+    let mut list = value
+        .sequence()
+        .ok_or("x509: invalid subject alternative names")?;
     let mut names = Vec::new();
     while !list.is_empty() {
         let name = list.any().ok_or("x509: invalid subject alternative name")?;

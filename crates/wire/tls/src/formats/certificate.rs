@@ -47,10 +47,14 @@ impl<'a> Certificate<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Result<Self, String> {
         let mut input = Reader(der);
         let mut outer = input.sequence().ok_or("x509: malformed certificate")?;
-        let signed = (outer.element(SEQUENCE)).ok_or("x509: malformed tbs certificate")?;
+        let signed = outer
+            .element(SEQUENCE)
+            .ok_or("x509: malformed tbs certificate")?;
         let mut fields = Reader(signed.content);
         let version = read_version(&mut fields)?;
-        let serial = (fields.integer(INTEGER)).ok_or("x509: malformed serial number")?;
+        let serial = fields
+            .integer(INTEGER)
+            .ok_or("x509: malformed serial number")?;
         let algorithm = read_algorithm(&mut fields, &mut outer)?;
         let issuer = read_name(&mut fields)?;
         let mut validity = fields.sequence().ok_or("x509: malformed validity")?;
@@ -88,7 +92,9 @@ impl<'a> Certificate<'a> {
         } else if matches!(self.key.kind, KeyKind::MlDsa(_)) {
             Some("it has an ML-DSA key")
         } else {
-            (self.algorithm.ml_dsa_id()).map(|_| "it has an ML-DSA signature")
+            self.algorithm
+                .ml_dsa_id()
+                .map(|_| "it has an ML-DSA signature")
         }
     }
 
@@ -187,8 +193,12 @@ pub(crate) fn read_algorithm<'a>(
     signed: &mut Reader<'a>,
     outer: &mut Reader<'a>,
 ) -> Result<Algorithm<'a>, &'static str> {
-    let inner = (signed.sequence()).ok_or("x509: malformed signature algorithm identifier")?;
-    let repeated = (outer.sequence()).ok_or("x509: malformed algorithm identifier")?;
+    let inner = signed
+        .sequence()
+        .ok_or("x509: malformed signature algorithm identifier")?;
+    let repeated = outer
+        .sequence()
+        .ok_or("x509: malformed algorithm identifier")?;
     if inner.0 != repeated.0 {
         return Err("x509: inner and outer signature algorithm identifiers don't match");
     }
@@ -203,13 +213,19 @@ pub(crate) fn read_name<'a>(fields: &mut Reader<'a>) -> Result<Name<'a>, String>
 /// Reads the fields after the public key. Go ignores those that the version does not have.
 fn read_extensions(mut fields: Reader<'_>, version: i64) -> Result<Extensions<'_>, String> {
     if version >= 2 {
-        (fields.optional(primitive(1))).ok_or("x509: malformed issuerUniqueID")?;
-        (fields.optional(primitive(2))).ok_or("x509: malformed subjectUniqueID")?;
+        fields
+            .optional(primitive(1))
+            .ok_or("x509: malformed issuerUniqueID")?;
+        fields
+            .optional(primitive(2))
+            .ok_or("x509: malformed subjectUniqueID")?;
     }
     if version < 3 || !fields.is_at(constructed(3)) {
         return Ok(Extensions::default());
     }
-    let list = (fields.nested(constructed(3))).and_then(|mut field| field.sequence());
+    let list = fields
+        .nested(constructed(3))
+        .and_then(|mut field| field.sequence());
     Extensions::parse(list.ok_or("x509: malformed extensions")?)
 }
 

@@ -76,8 +76,11 @@ impl<'a> Extension<'a> {
             let mut fields = list.sequence().ok_or("x509: malformed extension")?;
             all.push(Self {
                 oid: fields.oid().ok_or("x509: malformed extension OID field")?,
-                is_critical: (fields.flag()).ok_or("x509: malformed extension critical field")?,
-                value: (fields.nested(OCTET_STRING))
+                is_critical: fields
+                    .flag()
+                    .ok_or("x509: malformed extension critical field")?,
+                value: fields
+                    .nested(OCTET_STRING)
                     .ok_or("x509: malformed extension value field")?,
             });
         }
@@ -162,8 +165,9 @@ impl<'a> Extensions<'a> {
                         .ok_or("x509: invalid policy constraints extension")?;
             }
             INHIBIT_ANY_POLICY => {
-                let count =
-                    (value.int64(INTEGER)).ok_or("x509: invalid inhibit any policy extension")?;
+                let count = value
+                    .int64(INTEGER)
+                    .ok_or("x509: invalid inhibit any policy extension")?;
                 policies.inhibit_any = count.try_into().ok();
             }
             SUBJECT_KEY_ID => {
@@ -201,7 +205,9 @@ fn forbids_signing(usage: &[u8]) -> bool {
 
 /// Returns the policies, unless one is repeated.
 fn asserted_policies(mut value: Reader<'_>) -> Option<BTreeSet<&[u8]>> {
-    let list = (value.sequence()?).list(|list| list.sequence()?.large_oid())?;
+    let list = value
+        .sequence()?
+        .list(|list| list.sequence()?.large_oid())?;
     let set: BTreeSet<_> = list.iter().copied().collect();
     (set.len() == list.len()).then_some(set)
 }

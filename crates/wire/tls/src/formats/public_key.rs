@@ -49,8 +49,9 @@ impl<'a> PublicKey<'a> {
     /// Parses a `SubjectPublicKeyInfo`.
     pub(crate) fn parse(info: &'a [u8]) -> Result<Self, &'static str> {
         let mut fields = Reader(info).sequence().ok_or("x509: malformed spki")?;
-        let algorithm =
-            (fields.sequence()).ok_or("x509: malformed public key algorithm identifier")?;
+        let algorithm = fields
+            .sequence()
+            .ok_or("x509: malformed public key algorithm identifier")?;
         let algorithm = Algorithm::parse(algorithm)?;
         let Algorithm { oid, parameters } = algorithm;
         let bits = fields.bits().ok_or("x509: malformed subjectPublicKey")?;
@@ -68,7 +69,9 @@ impl<'a> PublicKey<'a> {
                 bytes = canonical;
                 kind
             }
-            _ => (algorithm.ml_dsa_id()).map_or(KeyKind::Unusable, KeyKind::MlDsa),
+            _ => algorithm
+                .ml_dsa_id()
+                .map_or(KeyKind::Unusable, KeyKind::MlDsa),
         };
         Ok(Self { oid, kind, bytes })
     }
@@ -98,7 +101,9 @@ impl<'a> PublicKey<'a> {
         signature: &[u8],
     ) -> bool {
         self.id() == Some(algorithm.public_key_alg_id())
-            && (algorithm.verify_signature(&self.bytes, message, signature)).is_ok()
+            && algorithm
+                .verify_signature(&self.bytes, message, signature)
+                .is_ok()
     }
 }
 
@@ -107,10 +112,14 @@ fn rsa(parameters: &[u8], key: &[u8]) -> Result<(KeyKind, Vec<u8>), &'static str
     if parameters != NULL {
         return Err("x509: RSA key missing NULL parameters");
     }
-    let mut fields = (Reader(key).sequence()).ok_or("x509: invalid RSA public key")?;
+    let mut fields = Reader(key)
+        .sequence()
+        .ok_or("x509: invalid RSA public key")?;
     let numbers = fields.0;
     let modulus = fields.integer(INTEGER).ok_or("x509: invalid RSA modulus")?;
-    let exponent = (fields.int64(INTEGER)).ok_or("x509: invalid RSA public exponent")?;
+    let exponent = fields
+        .int64(INTEGER)
+        .ok_or("x509: invalid RSA public exponent")?;
     if !modulus.is_positive() {
         return Err("x509: RSA modulus is not a positive number");
     }
@@ -128,7 +137,9 @@ fn rsa(parameters: &[u8], key: &[u8]) -> Result<(KeyKind, Vec<u8>), &'static str
 
 /// Identifies the curve, and checks that `point` is an uncompressed point on it.
 fn curve(parameters: &[u8], point: &[u8]) -> Result<KeyKind, &'static str> {
-    let oid = (Reader(parameters).oid()).ok_or("x509: invalid ECDSA parameters")?;
+    let oid = Reader(parameters)
+        .oid()
+        .ok_or("x509: invalid ECDSA parameters")?;
     let (kind, coordinate_bytes, algorithm) = match &*der::oid_text(oid) {
         // AWS-LC's Rust API lacks this curve, so its points are neither checked nor used.
         "1.3.132.0.33" => (KeyKind::P224, 28, None),

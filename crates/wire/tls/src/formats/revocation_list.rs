@@ -43,7 +43,9 @@ impl RevocationList {
             serials.push(revoked_serial(entries.sequence().ok_or(MALFORMED)?)?);
         }
         if fields.is_at(constructed(0)) {
-            let list = (fields.nested(constructed(0))).and_then(|mut field| field.sequence());
+            let list = fields
+                .nested(constructed(0))
+                .and_then(|mut field| field.sequence());
             check_extensions(list.ok_or("x509: malformed extensions")?)?;
         }
         // Go ignores unknown fields, but entries with a damaged tag look like one.
@@ -59,9 +61,13 @@ impl RevocationList {
 
 /// Parses an entry, and returns its serial number.
 fn revoked_serial(mut entry: Reader<'_>) -> Result<Vec<u8>, &'static str> {
-    let serial = (entry.integer(INTEGER)).ok_or("x509: malformed serial number")?;
+    let serial = entry
+        .integer(INTEGER)
+        .ok_or("x509: malformed serial number")?;
     time::read(&mut entry)?;
-    let list = (entry.optional(SEQUENCE)).ok_or("x509: malformed extensions")?;
+    let list = entry
+        .optional(SEQUENCE)
+        .ok_or("x509: malformed extensions")?;
     for mut extension in Extension::parse_list(list)? {
         if extension.oid == REASON_CODE && extension.value.int64(ENUMERATED).is_none() {
             return Err("x509: malformed reasonCode extension");
@@ -75,7 +81,10 @@ fn check_extensions(list: Reader<'_>) -> Result<(), String> {
         if extension.oid == AUTHORITY_KEY_ID {
             extension.authority_key_id()?;
         } else if extension.oid == CRL_NUMBER {
-            (extension.value.integer(INTEGER)).ok_or("x509: malformed crl number")?;
+            extension
+                .value
+                .integer(INTEGER)
+                .ok_or("x509: malformed crl number")?;
         }
     }
     Ok(())

@@ -118,7 +118,9 @@ fn has_marker(line: &str) -> bool {
 /// signature, is a note.
 fn has_content(line: &str) -> bool {
     // Every sequence of more than 127 bytes begins with these characters.
-    let mut heads = (line.match_indices("MI")).filter_map(|(at, _)| line.get(at..at + HEAD_CHARS));
+    let mut heads = line
+        .match_indices("MI")
+        .filter_map(|(at, _)| line.get(at..at + HEAD_CHARS));
     line.contains(ENCODED_BEGIN)
         || heads.any(|head| {
             BASE64_STANDARD

@@ -314,7 +314,9 @@ impl ServerTls {
                 .with_names(verification.names));
         }
         if let Some(reason) = verification.rejected_by_etcd {
-            (self.0.warned).warn(&verification.identity.common_name, reason);
+            self.0
+                .warned
+                .warn(&verification.identity.common_name, reason);
         }
         let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok(Accepted {

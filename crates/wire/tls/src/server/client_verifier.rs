@@ -93,8 +93,9 @@ impl ConnectionVerifier {
             ip_addresses: names.addresses.clone(),
         };
         verification.names = Some(names);
-        verification.rejected_by_etcd =
-            (presented.certificates()).find_map(Certificate::rejected_by_etcd);
+        verification.rejected_by_etcd = presented
+            .certificates()
+            .find_map(Certificate::rejected_by_etcd);
         if permitted {
             return Ok(());
         }

@@ -71,7 +71,10 @@ fn der_lists(bytes: &[u8]) -> Result<Vec<RevocationList>, Error> {
     // Text can begin with the tag of a sequence too, which is the digit 0, but not with a long length.
     while let rest @ ([SEQUENCE] | [SEQUENCE, 0 | 0x80.., ..]) = input.0.trim_ascii_start() {
         input.0 = rest;
-        if (input.any()).is_none_or(|next| Certificate::parse(next.raw).is_err()) {
+        if input
+            .any()
+            .is_none_or(|next| Certificate::parse(next.raw).is_err())
+        {
             input.0 = rest;
             lists.push(RevocationList::read(&mut input).map_err(Error::Malformed)?);
         }

@@ -39,7 +39,10 @@ impl DialedHost {
 
     /// Returns the host without brackets and without a final dot.
     fn bare(&self) -> &str {
-        let inside = (self.0.strip_prefix('[')).and_then(|host| host.strip_suffix(']'));
+        let inside = self
+            .0
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'));
         let host = inside.unwrap_or(&self.0);
         host.strip_suffix('.').unwrap_or(host)
     }

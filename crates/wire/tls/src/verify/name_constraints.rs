@@ -30,7 +30,8 @@ pub(crate) fn check(path: &[&Certificate<'_>], budget: &mut usize) -> Result<(),
             .iter()
             .flat_map(|one| &one.extensions.alt_names)
         {
-            *budget = (budget.checked_sub(cost))
+            *budget = budget
+                .checked_sub(cost)
                 .ok_or_else(|| VerifyError::unauthorized_name("too many names and constraints"))?;
             constraints.check(name)?;
         }
@@ -77,14 +78,17 @@ impl Constraints<'_> {
 
     /// A form of name without permitted subtrees is unrestricted.
     fn permits(&self, name: &Name<'_>) -> bool {
-        (self.permitted.iter())
+        self.permitted
+            .iter()
             .filter_map(|subtree| subtree.matches(name, is_within))
             .reduce(|a, b| a || b)
             .unwrap_or(true)
     }
 
     fn excludes(&self, name: &Name<'_>) -> bool {
-        (self.excluded.iter()).any(|subtree| subtree.matches(name, overlaps) == Some(true))
+        self.excluded
+            .iter()
+            .any(|subtree| subtree.matches(name, overlaps) == Some(true))
     }
 }
 

@@ -113,7 +113,8 @@ fn candidates<'a>(
     subject: &Certificate<'_>,
 ) -> std::vec::IntoIter<&'a Certificate<'a>> {
     let wanted = subject.extensions.authority_key_id;
-    let mut found: Vec<_> = (pool.iter())
+    let mut found: Vec<_> = pool
+        .iter()
         .filter(|one| one.subject.raw == subject.issuer.raw)
         .collect();
     found.sort_by_key(|one| {
@@ -138,7 +139,13 @@ fn is_signed_by(
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> bool {
     let named = subject.algorithm.signature_id();
-    (algorithms.all.iter())
+    algorithms
+        .all
+        .iter()
         .filter(|algorithm| Some(algorithm.signature_alg_id()) == named)
-        .any(|algorithm| (issuer.key).verifies(*algorithm, subject.signed, &subject.signature))
+        .any(|algorithm| {
+            issuer
+                .key
+                .verifies(*algorithm, subject.signed, &subject.signature)
+        })
 }

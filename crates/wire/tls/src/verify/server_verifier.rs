@@ -56,7 +56,8 @@ impl ConnectionVerifier {
         let (Some(trust), leaf) = (&self.trust, &chain.leaf) else {
             return Ok(());
         };
-        (trust.verify(&chain, now, &self.algorithms))
+        trust
+            .verify(&chain, now, &self.algorithms)
             .and_then(|()| self.host.check(leaf))
             .map_err(|error| format!("tls: failed to verify certificate: {error}"))?;
         if self.allowlist.permits(leaf.common_name(), &leaf.names()) {
@@ -142,7 +143,8 @@ pub(crate) fn check_tls12_signature(
         .find(|(scheme, _)| *scheme == dss.scheme)
         .ok_or_else(unadvertised)?;
     let leaf = Certificate::parse(cert).map_err(|_| CertificateError::BadEncoding)?;
-    let valid = (candidates.iter())
+    let valid = candidates
+        .iter()
         .any(|algorithm| leaf.key.verifies(*algorithm, message, dss.signature()));
     if !valid {
         return Err(CertificateError::BadSignature.into());

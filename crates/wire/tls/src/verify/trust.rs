@@ -96,7 +96,10 @@ impl TrustStore {
             return path::check_certificate(leaf, now, usage);
         }
         let is_named = |subject: &[u8]| chain.certificates().any(|one| one.issuer.raw == subject);
-        let roots: Vec<_> = (self.all.iter().zip(&self.subjects))
+        let roots: Vec<_> = self
+            .all
+            .iter()
+            .zip(&self.subjects)
             .filter(|(_, subject)| is_named(subject.as_ref()))
             .filter_map(|(der, _)| Certificate::parse(der).ok())
             .collect();

@@ -131,7 +131,9 @@ impl Gateway {
             let Some(rest) = key.strip_prefix(query["prefix"]) else {
                 continue;
             };
-            if let Some(at) = rest.find('/').filter(|_| query.contains_key("delimiter")) {
+            if let Some(at) = rest.find('/')
+                && query.contains_key("delimiter")
+            {
                 let dir = &key[..=key.len() - rest.len() + at];
                 let entry = format!("<CommonPrefixes><Prefix>{dir}</Prefix></CommonPrefixes>");
                 entries.insert(dir, entry);
@@ -335,7 +337,10 @@ async fn is_left_to_another_member(seconds: u64) {
         let (gateway, port) = gateway.start(None).await;
         gateways.push(gateway);
         let backup = Backup::bucket(s3::environment(port));
-        (backup.env.iter()).for_each(|(name, value)| server.set_env(name, value));
+        backup
+            .env
+            .iter()
+            .for_each(|(name, value)| server.set_env(name, value));
         backup.flags().iter().for_each(|flag| server.add_arg(flag));
         server.restart().unwrap();
     }

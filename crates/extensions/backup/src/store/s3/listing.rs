@@ -111,7 +111,9 @@ impl Query<'_> {
         }
         pairs.retain(|(_, value)| !value.is_empty());
         pairs.sort_unstable();
-        let pairs = (pairs.iter()).map(|(name, value)| format!("{name}={}", escape(value)));
+        let pairs = pairs
+            .iter()
+            .map(|(name, value)| format!("{name}={}", escape(value)));
         pairs.collect::<Vec<_>>().join("&")
     }
 }

@@ -275,7 +275,10 @@ impl Store for S3 {
         self.each_page(query, |page| {
             let dirs = page.common_prefixes.iter().map(|dir| dir.prefix.as_str());
             let dirs = dirs.map(|dir| (dir.strip_suffix('/').unwrap_or(dir), true));
-            let objects = (page.contents.iter()).map(|object| (object.key.as_str(), false));
+            let objects = page
+                .contents
+                .iter()
+                .map(|object| (object.key.as_str(), false));
             found.extend(dirs.chain(objects).filter_map(|(key, is_dir)| {
                 let name = self.name(&prefix, key)?;
                 Some(Child { name, is_dir })
