@@ -40,7 +40,6 @@ fn recovery_notes(before: Pair<'_>) -> String {
         before,
         after,
         is_key_recreated: false,
-        is_leased: false,
     });
     let mut survey = Survey::new(&changes);
     survey.add(copy);

@@ -91,7 +91,7 @@ impl Facts {
         let is_cause = |it: &&mut Finding| matches!(it.name, Kind::SlowDisk | Kind::SlowLink);
         match all.iter_mut().find(is_cause) {
             Some(cause) => {
-                cause.evidence = format!("{} The leader keeps changing: {evidence}", cause.evidence)
+                cause.evidence = format!("{} The leader keeps changing: {evidence}", cause.evidence);
             }
             None => all.push(self.flapping_leader(evidence)),
         }

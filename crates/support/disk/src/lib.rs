@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 pub use access::{check_creatable_dir, check_writable_dir, check_writable_file};
 pub use map::{KernelReadAhead, Map};
-pub use mounts::{Volume, unmounted_volumes};
+pub use mounts::{Volume, listed_volumes, unmounted_volumes};
 pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::{RealFs, volume_bytes};
 pub use residency::{if_cached, may_wait};

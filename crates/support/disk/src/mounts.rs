@@ -77,7 +77,7 @@ fn resolve(path: &Path) -> PathBuf {
             Some(Component::CurDir) => {}
             Some(name) => resolved.push(name),
         }
-        rest = components.as_path().to_owned();
+        rest = PathBuf::from(components.as_path());
         if links < MAX_LINKS
             && let Ok(target) = resolved.read_link()
         {
@@ -89,7 +89,7 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 /// Returns the volumes of a table in fstab format.
-fn listed_volumes(table: &str, file: &Path) -> Vec<Volume> {
+pub fn listed_volumes(table: &str, file: &Path) -> Vec<Volume> {
     let volumes = table.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
         let source = fields.next()?;
@@ -179,7 +179,7 @@ fn unescape(field: &str) -> PathBuf {
         let digits = part.get(..3).unwrap_or_default();
         match u8::from_str_radix(digits, 8) {
             Ok(byte) => bytes.extend([byte].into_iter().chain(part[3..].bytes())),
-            Err(_) => bytes.extend([b'\\'].into_iter().chain(part.bytes())),
+            Err(_) => bytes.extend("\\".bytes().chain(part.bytes())),
         }
     }
     OsString::from_vec(bytes).into()

@@ -204,7 +204,7 @@ impl Report {
             "{:<18}{key}{}{}\n",
             line.outcome.state(),
             revision.unwrap_or_default(),
-            reason.map(|it| format!(": {it}")).unwrap_or_default()
+            reason.map_or_default(|it| format!(": {it}"))
         )
     }
 

@@ -78,11 +78,10 @@ impl Pair<'_> {
     /// under keys of their own choice.
     pub fn is_stored_object(self) -> bool {
         match decode(self.key, self.value) {
-            None => false,
             Some(_) if self.key.starts_with(REGISTRY_PREFIX) => true,
             Some(Value::Object(object)) => clusters::root_of(self.key, &object).is_some(),
             Some(Value::Encrypted { .. }) => true,
-            Some(Value::Undecodable(_)) => false,
+            None | Some(Value::Undecodable(_)) => false,
         }
     }
 

@@ -270,7 +270,7 @@ fn stays_within_the_request_limits() {
     site.ok("put size/small 1");
     let before = site.pairs("size/");
     site.ok("del --prefix size/; undelete --prefix size/ --apply");
-    assert!(site.pairs("size/") == before);
+    assert!(site.pairs("size/") == before, "the large values differ");
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Trial {
     }
 
     /// The steps of a section, with this cluster's addresses in place of the page's.
-    fn steps(&self, anchor: &str) -> Vec<Step> {
+    fn steps(anchor: &str) -> Vec<Step> {
         let localize = |text: &mut String| *text = text.replace("10.0.0.", "127.0.0.");
         let mut steps = page::steps(&cache::workspace().join(TRY), Some(anchor));
         for step in &mut steps {
@@ -64,7 +64,7 @@ impl Trial {
     }
 
     fn follow(&mut self, anchor: &str) -> Result<(), Mismatch> {
-        let steps = self.steps(anchor);
+        let steps = Self::steps(anchor);
         self.hosts.shell.run("cd");
         run::run_in(&mut self.hosts.shell, &mut self.bindings, &steps)
     }
@@ -118,7 +118,7 @@ fn learner_hazards(mut trial: Trial) -> Result<(), Mismatch> {
 
     // A stopped learner does not hold up writes.
     trial.diverge_learner();
-    let start = &trial.steps("start-the-learner")[0].command;
+    let start = &Trial::steps("start-the-learner")[0].command;
     let start = trial.bindings.substitute(start);
     let hosts = &mut trial.hosts;
     hosts.eventually(1, "etcdctl put without learner", "OK");
