@@ -132,6 +132,13 @@ bench *args:
     cargo build --release -p etcd -p etcdctl -p etcdutl -p bench
     cargo run --release -p bench -- {{args}}
 
+# Times every command and call beside etcd, and prints the worst first (hours); see crates/dev/bench/README.md.
+[group('performance')]
+[positional-arguments]
+bench-wide *args:
+    cargo build --release -p etcd -p etcdctl -p etcdutl -p bench
+    target/release/bench wide "$@"
+
 # Measures the figures of the README and docs/reference/performance.md, and rewrites them (three hours).
 [group('performance')]
 figures *args:

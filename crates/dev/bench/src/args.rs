@@ -45,9 +45,6 @@ pub struct Args {
     /// Number of preloaded keys in the tails section.
     #[arg(long, default_value_t = 300_000)]
     pub tail_keys: usize,
-    /// Snapshot size in the tools section, in MiB.
-    #[arg(long)]
-    pub snapshot_mib: Option<usize>,
     /// Database size in the restore section, in MiB.
     #[arg(long, default_value_t = 2048)]
     pub backup_mib: usize,
@@ -87,7 +84,7 @@ pub struct Args {
     #[arg(long)]
     pub ours_only: bool,
     /// Sections to run. `scale` needs about 60 GB of disk space and runs only on request.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "fairness", "restart", "memory", "idle", "cluster", "follower", "tools", "growth"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kubernetes", "throughput", "light", "security", "tails", "fairness", "restart", "memory", "idle", "cluster", "follower", "growth"])]
     pub only: Vec<Section>,
     /// Run only workloads whose name contains this string; separate alternatives with `|`. A final
     /// `$` matches the end of the name. In the cluster section, cluster names match too.
@@ -110,6 +107,11 @@ pub enum Command {
     Twin(crate::twin::Search),
     /// Run saved scenarios of that search.
     TwinReplay(crate::twin::Replay),
+    /// Time every command and every call. The tools must be in the same directory as each server.
+    Wide(crate::wide::Options),
+    /// Make one measurement for `wide`.
+    #[command(hide = true)]
+    WideWorker,
 }
 
 /// A group of measurements.
@@ -154,8 +156,6 @@ pub enum Section {
     Degraded,
     /// Time and memory of `etcdutl backup restore`. It is not among the default sections.
     Restore,
-    /// Run time of `etcdctl` and `etcdutl`, which must be in the same directory as each server.
-    Tools,
     /// The cost of every request and background job at two sizes.
     Growth,
     /// Loading, maintaining and restarting a very large database.
@@ -234,11 +234,6 @@ impl Args {
         } else {
             150.0
         }))
-    }
-
-    /// Returns the snapshot size of the tools section, in MiB.
-    pub fn snapshot_mib(&self) -> usize {
-        self.snapshot_mib.unwrap_or(1024)
     }
 
     /// Returns the number of keys in the restart and memory sections.

@@ -25,13 +25,13 @@
 //! * `degraded`: availability of three members on slow disks, thin links and little CPU, and with
 //!   one failing member;
 //! * `restore`: time and memory of a restore from a continuous backup;
-//! * `tools`: run time of `etcdctl` and `etcdutl`;
 //! * `growth`: the cost of every request and background job at two sizes;
 //! * `scale`: loading, maintaining and restarting a very large database;
 //! * `history`: repeated compactions of a very large database under saturating writes.
 //!
 //! `bench figures` runs a selection of these, and writes the results into the documentation.
 //! `bench twin` searches for conditions in which Stele does worse than etcd.
+//! `bench wide` times every command and every call.
 //!
 //! The servers are killed however this process exits (`testkit::guard`).
 //!
@@ -76,11 +76,11 @@ mod socket;
 mod tails;
 mod threads;
 mod throughput;
-mod tools;
 mod twin;
 mod upstream;
 mod usage;
 mod volume;
+mod wide;
 mod wire;
 mod workload;
 
@@ -132,6 +132,12 @@ enum Error {
     /// The load of a scenario exited with this message.
     #[error("{0}")]
     Load(String),
+    /// An HTTP request failed.
+    #[error("{0:?}")]
+    Http(#[from] reqwest::Error),
+    /// A case of the wide benchmark is invalid, or its operation failed.
+    #[error("{0}")]
+    Wide(String),
     /// The server under measurement has exited.
     #[error("the server has exited")]
     ServerExited,
@@ -153,6 +159,8 @@ fn run(args: &Args) -> Result<(), Error> {
         Some(Command::Figures(options)) => return figures::run(args, options),
         Some(Command::Twin(options)) => return twin::search(args, options),
         Some(Command::TwinReplay(options)) => return twin::replay(args, options),
+        Some(Command::Wide(options)) => return wide::run(args, options),
+        Some(Command::WideWorker) => return wide::worker::main(),
         None => {}
     }
     let binaries = pair::Binaries::find(args)?;
@@ -180,7 +188,6 @@ fn run(args: &Args) -> Result<(), Error> {
             Section::Follower => follower::run(args, &binaries)?,
             Section::Degraded => degraded::run(args)?,
             Section::Restore => restore::run(args, &binaries)?,
-            Section::Tools => tools::run(args, &binaries)?,
         };
         report.tables.extend(tables);
     }

@@ -7,6 +7,7 @@ use client::{Client, Config};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use testkit::certs::{Ca, CertPair};
 use testkit::{Builder, Cluster, Server};
@@ -43,21 +44,60 @@ impl MutualTls {
 
     /// Starts a cluster that requires a certificate on both ports.
     pub fn start(&self, binaries: &[&Path], flags: &[&str]) -> Cluster {
-        let mut own = Vec::new();
-        for prefix in ["", "peer-"] {
-            own.extend(self.member.server_flags(prefix));
-            own.push(format!("--{prefix}trusted-ca-file={}", self.ca));
-            own.push(format!("--{prefix}client-cert-auth"));
-        }
+        let own = [self.server_flags(""), self.server_flags("peer-")].concat();
         let mut flags = flags.to_vec();
         flags.extend(own.iter().map(String::as_str));
         Cluster::start_secure_with(binaries, &flags, Builder::secure_clients)
     }
 
+    /// Returns the flags for a member's client port, or with the prefix `peer-` for its peer port.
+    pub fn server_flags(&self, prefix: &str) -> [String; 4] {
+        let [cert, key] = self.member.server_flags(prefix);
+        let ca = format!("--{prefix}trusted-ca-file={}", self.ca);
+        [cert, key, ca, format!("--{prefix}client-cert-auth")]
+    }
+
     /// Returns the flags of a Go client.
     pub fn client_flags(&self) -> [String; 3] {
-        let [cert, key] = self.client.client_flags();
-        [cert, key, format!("--cacert={}", self.ca)]
+        self.client_files().flags()
+    }
+
+    /// Returns the paths of a client's files.
+    pub fn client_files(&self) -> ClientFiles {
+        ClientFiles {
+            ca: self.ca.clone(),
+            cert: self.client.cert.clone(),
+            key: self.client.key.clone(),
+        }
+    }
+}
+
+/// The paths of the files that a client needs.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct ClientFiles {
+    ca: String,
+    cert: String,
+    key: String,
+}
+
+impl ClientFiles {
+    /// Returns the flags of `etcdctl` and of Go clients.
+    pub fn flags(&self) -> [String; 3] {
+        [
+            format!("--cert={}", self.cert),
+            format!("--key={}", self.key),
+            format!("--cacert={}", self.ca),
+        ]
+    }
+
+    /// Returns the settings of the Rust client.
+    pub fn config(&self) -> client::Tls {
+        client::Tls {
+            ca_file: self.ca.clone(),
+            cert_file: self.cert.clone(),
+            key_file: self.key.clone(),
+            ..client::Tls::default()
+        }
     }
 }
 
@@ -102,12 +142,7 @@ impl<'a> Endpoint<'a> {
     /// Creates an ordinary client, which connects at its first call.
     pub async fn client(&self) -> Result<Client, Error> {
         let mut config = Config::new([self.address.as_str()]);
-        config.tls = self.tls.map(|it| client::Tls {
-            ca_file: it.ca.clone(),
-            cert_file: it.client.cert.clone(),
-            key_file: it.client.key.clone(),
-            ..client::Tls::default()
-        });
+        config.tls = self.tls.map(|it| it.client_files().config());
         Ok(Client::new(config).await?)
     }
 }

@@ -1,11 +1,14 @@
 //! Process statistics from `/proc`.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
+use std::process::{Child, ExitStatus};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use primitives::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::Error;
 
@@ -49,6 +52,46 @@ pub fn sample(pid: Option<u32>) -> Result<Sample, Error> {
         rss,
         anonymous,
     })
+}
+
+/// What a process has used.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct Spent {
+    /// User and system time.
+    pub cpu: Duration,
+    /// Peak memory, in bytes.
+    pub memory: u64,
+}
+
+/// Returns the CPU time and the peak resident memory of this process.
+pub fn own() -> Result<Spent, Error> {
+    let cpu = cpu_time(std::process::id()).unwrap_or_default();
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let memory = field(&status, "VmHWM:").unwrap_or(0) * 1024;
+    Ok(Spent { cpu, memory })
+}
+
+/// Waits for a child to exit, and returns its status, its CPU time and its peak resident memory.
+// Owning the child ensures that nothing else waits for it.
+#[allow(clippy::needless_pass_by_value)]
+pub fn reap(child: Child) -> Result<(ExitStatus, Spent), Error> {
+    let pid = child.id() as libc::pid_t;
+    let mut status = 0;
+    // SAFETY: `rusage` consists of integers, for which all zeros are valid.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: both pointers refer to live variables of the right types.
+    let reaped = unsafe { libc::wait4(pid, &raw mut status, 0, &raw mut usage) };
+    if reaped != pid {
+        return Err(std::io::Error::last_os_error().into());
+    }
+    let time = |time: libc::timeval| {
+        Duration::from_secs(time.tv_sec as u64) + Duration::from_micros(time.tv_usec as u64)
+    };
+    let spent = Spent {
+        cpu: time(usage.ru_utime) + time(usage.ru_stime),
+        memory: usage.ru_maxrss as u64 * 1024,
+    };
+    Ok((ExitStatus::from_raw(status), spent))
 }
 
 /// Counters of a thread at one moment.

@@ -111,7 +111,8 @@ impl Table {
         }
     }
 
-    fn workloads(&self) -> Vec<&str> {
+    /// Returns the names of the rows, in the order of their first runs.
+    pub fn workloads(&self) -> Vec<&str> {
         let mut names: Vec<&str> = Vec::new();
         for run in &self.runs {
             if !names.contains(&run.workload.as_str()) {
@@ -231,11 +232,13 @@ pub const OURS: &str = "ours";
 /// The name of the baseline in tables.
 pub const BASE: &str = "go";
 
-fn show(value: Option<f64>, digits: usize) -> String {
+/// Formats a value, or a dash for a missing one.
+pub fn show(value: Option<f64>, digits: usize) -> String {
     value.map_or_else(|| "–".to_owned(), |v| format!("{v:.digits$}"))
 }
 
-fn bold(ratio: Option<f64>) -> String {
+/// Formats a ratio, or nothing for a missing one.
+pub fn bold(ratio: Option<f64>) -> String {
     ratio.map_or_else(String::new, |r| format!("**{r:.2}**"))
 }
 
@@ -254,7 +257,8 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     machine: String,
-    settings: String,
+    /// The number and the length of the runs.
+    pub settings: String,
     ours: String,
     go: String,
     /// One or more tables per section.
@@ -279,8 +283,8 @@ impl Report {
         }
     }
 
-    /// Renders the report as Markdown.
-    pub fn markdown(&self) -> String {
+    /// Renders the machine, the settings and the binaries as Markdown.
+    pub fn heading(&self) -> String {
         let mut out = String::new();
         let _ = writeln!(out, "Machine: {}. {}.", self.machine, self.settings);
         let _ = writeln!(out, "ours = `{}`, go = `{}`.", self.ours, self.go);
@@ -288,6 +292,12 @@ impl Report {
             out,
             "Rows are medians over the rounds; a ratio (ours / go) is the median of the rounds' ratios."
         );
+        out
+    }
+
+    /// Renders the report as Markdown.
+    pub fn markdown(&self) -> String {
+        let mut out = self.heading();
         for table in &self.tables {
             table.markdown(&mut out);
         }

@@ -14,8 +14,14 @@ use api::stelepb::BackupNowRequest;
 
 use crate::args::Args;
 use crate::pair::{Binaries, Side};
-use crate::report::Table;
-use crate::{Error, database, tools};
+use crate::report::{Column, Table, mib};
+use crate::{Error, database, process};
+
+const COLUMNS: [Column; 3] = [
+    Column::new("ms", 1),
+    Column::new("CPU ms", 1),
+    Column::new("highest RSS MiB", 0),
+];
 
 /// Value size, the mean of a Kubernetes cluster's writes.
 const VALUE_BYTES: usize = 2300;
@@ -29,7 +35,7 @@ pub fn run(args: &Args, binaries: &Binaries) -> Result<Vec<Table>, Error> {
          {OVERWRITTEN_PERCENT}% of them. `snapshot restore` restores the output of the first command.",
         args.backup_mib
     );
-    let mut table = Table::with_subjects("Restore", note, &tools::COLUMNS, &[Side::Ours.label()]);
+    let mut table = Table::with_subjects("Restore", note, &COLUMNS, &[Side::Ours.label()]);
     let dir = tempfile::tempdir()?;
     let path = |name| dir.path().join(name).display().to_string();
     let url = format!("file://{}", path("backups"));
@@ -114,11 +120,13 @@ fn measure(binary: &Path, words: &[&str]) -> Result<Vec<Option<f64>>, Error> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
-    let usage = tools::finish(&child, binary, words)?;
-    let times = [begun.elapsed(), usage.cpu].map(|time| Some(time.as_secs_f64() * 1000.0));
-    Ok([
-        &times[..],
-        &[Some(usage.memory as f64 / f64::from(1 << 20))],
-    ]
-    .concat())
+    let (status, spent) = process::reap(child)?;
+    if !status.success() {
+        return Err(Error::Tool {
+            args: format!("{} {}", binary.display(), words.join(" ")),
+            problem: status.to_string(),
+        });
+    }
+    let [wall, cpu] = [begun.elapsed(), spent.cpu].map(|time| time.as_secs_f64() * 1000.0);
+    Ok(vec![Some(wall), Some(cpu), Some(mib(spent.memory))])
 }
