@@ -1,5 +1,6 @@
 //! Output of `endpoint diff`, which is written as the differences are found.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use api::mvccpb::KeyValue;
@@ -39,6 +40,83 @@ impl Difference<'_> {
     }
 }
 
+/// What was compared, and the result.
+#[derive(Debug)]
+pub struct DiffSummary<'a> {
+    /// Each member that was read, with the revision at which it was read.
+    pub revisions: Vec<(&'a str, i64)>,
+    /// Whether members that have applied the same log are at different revisions.
+    pub is_offset: bool,
+    /// The number of keys that any member has.
+    pub keys: u64,
+    /// The members that agree on all of these keys, the largest group first.
+    pub groups: Vec<Vec<&'a str>>,
+    /// The members that lack the latest changes.
+    pub behind: Vec<&'a str>,
+    /// The members that could not be read.
+    pub unread: Vec<String>,
+}
+
+impl DiffSummary<'_> {
+    /// Returns whether the comparison is complete, and has found nothing.
+    pub const fn shows_agreement(&self) -> bool {
+        self.groups.len() == 1
+            && !self.is_offset
+            && self.behind.is_empty()
+            && self.unread.is_empty()
+    }
+
+    /// Returns the revision, if one number applies to all members.
+    fn revision(&self) -> Option<i64> {
+        match self.revisions.first() {
+            Some((_, revision)) if !self.is_offset => Some(*revision),
+            _ => None,
+        }
+    }
+
+    fn write(&self, out: &mut impl Write, differing: u64) -> io::Result<()> {
+        let keys = self.keys;
+        if let Some(revision) = self.revision() {
+            writeln!(
+                out,
+                "Keys that differ at revision {revision}: {differing} of {keys}."
+            )?;
+        } else {
+            let each = self.revisions.iter();
+            let each: Vec<String> = each.map(|(name, at)| format!("{name} at {at}")).collect();
+            writeln!(
+                out,
+                "The members have diverged: they have the same log, but other revisions ({}).",
+                each.join(", ")
+            )?;
+            writeln!(
+                out,
+                "A key that a client was writing just now can differ only for that reason."
+            )?;
+            writeln!(
+                out,
+                "Keys whose latest values or leases differ: {differing} of {keys}."
+            )?;
+        }
+        for group in &self.groups {
+            match &group[..] {
+                [member] => writeln!(out, "{member} agrees with no other member.")?,
+                members => writeln!(out, "{} agree.", members.join(", "))?,
+            }
+        }
+        for member in &self.behind {
+            writeln!(
+                out,
+                "The latest changes were not compared, because {member} lacks them."
+            )?;
+        }
+        if !self.unread.is_empty() {
+            writeln!(out, "Not compared: {}.", self.unread.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
 /// A report in the `simple` or the `json` format.
 #[derive(Debug)]
 pub struct DiffReport {
@@ -73,38 +151,28 @@ impl DiffReport {
         write!(out, "{separator}{}", self.json(found))
     }
 
-    /// Writes the summary. Each of `groups` has members that agree on all `keys`.
-    pub fn finish(
-        self,
-        out: &mut impl Write,
-        revision: i64,
-        keys: u64,
-        groups: &[Vec<&str>],
-        unread: &[String],
-    ) -> io::Result<()> {
-        let differing = self.differing_keys;
-        if self.style.format == Format::Json {
-            if differing == 0 {
-                write!(out, r#"{{"differences":["#)?;
-            }
-            let (groups, unread) = (json!(groups), json!(unread));
-            write!(out, r#"],"revision":{revision},"keys":{keys},"#)?;
-            return writeln!(out, r#""groups":{groups},"unread":{unread}}}"#);
+    /// Writes the summary.
+    pub fn finish(self, out: &mut impl Write, summary: &DiffSummary<'_>) -> io::Result<()> {
+        if self.style.format == Format::Simple {
+            return summary.write(out, self.differing_keys);
         }
-        writeln!(
-            out,
-            "Keys that differ at revision {revision}: {differing} of {keys}."
-        )?;
-        for group in groups {
-            match &group[..] {
-                [member] => writeln!(out, "{member} agrees with no other member.")?,
-                members => writeln!(out, "{} agree.", members.join(", "))?,
-            }
+        if self.differing_keys == 0 {
+            write!(out, r#"{{"differences":["#)?;
         }
-        if !unread.is_empty() {
-            writeln!(out, "Not compared: {}.", unread.join(", "))?;
+        write!(out, "]")?;
+        let revisions: BTreeMap<_, _> = summary.revisions.iter().copied().collect();
+        for (name, value) in [
+            ("agree", json!(summary.shows_agreement())),
+            ("revision", json!(summary.revision())),
+            ("revisions", json!(revisions)),
+            ("keys", json!(summary.keys)),
+            ("groups", json!(summary.groups)),
+            ("behind", json!(summary.behind)),
+            ("unread", json!(summary.unread)),
+        ] {
+            write!(out, r#","{name}":{value}"#)?;
         }
-        Ok(())
+        writeln!(out, "}}")
     }
 
     fn lines(&self, found: &Difference<'_>) -> Lines {

@@ -26,7 +26,7 @@ use std::fmt;
 pub use auth::{RoleInfo, UserInfo, permission_revoked};
 pub(crate) use columns::{printable, write as write_columns};
 pub use decoded::{Decoded, as_pair};
-pub use diff::{DiffReport, Difference, Holding};
+pub use diff::{DiffReport, DiffSummary, Difference, Holding};
 pub use endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
 pub use fields::Fields;
 pub use json::{Json, JsonFields, Object};

@@ -1,6 +1,7 @@
 //! The members to compare, and the call through which each one is read.
 
 use std::io::Write as _;
+use std::time::Duration;
 
 use api::etcdserverpb::{MemberListRequest, RangeRequest, RangeResponse, ResponseHeader};
 use cli::Failure;
@@ -9,16 +10,34 @@ use futures_util::future::{join_all, select_ok};
 
 use crate::Ctl;
 use crate::commands::targets::{CLUSTER, is_unsupported};
+use crate::connect::without_warnings;
 use crate::print::printable;
 
 /// The largest response with several keys, in bytes. It bounds the memory for each member.
 const MAX_PAGE_BYTES: usize = 16 << 20;
 
+/// How long a linearizable read may take before the member counts as cut off.
+const LINEARIZABLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consistency {
+    Linearizable,
+    Serializable,
+}
+
+/// A member's revision.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Position {
+    pub revision: i64,
+    /// Whether the member had applied everything that was committed when it was asked.
+    pub is_current: bool,
+}
+
 /// A member that responds.
 pub(super) struct Member {
     pub name: String,
-    /// Its revision when it was last asked.
-    pub revision: i64,
+    /// False once it has failed a linearizable read, as a learner or a member without a quorum does.
+    has_quorum: bool,
     /// Rejects a response above [`MAX_PAGE_BYTES`] without receiving it.
     bounded: Client,
     /// For a single key, whose value may be larger than that.
@@ -34,24 +53,39 @@ impl Member {
             1 => &self.unbounded,
             _ => &self.bounded,
         };
+        // The callers expect some errors, and report the others.
         if self.serves_stored {
-            client.stored_range(request).await
+            without_warnings(client.stored_range(request)).await
         } else {
-            client.range(request).await
+            without_warnings(client.range(request)).await
         }
     }
 
-    /// Updates [`Self::revision`].
-    pub async fn refresh(&mut self, range: &RangeRequest) -> Result<(), Failure> {
-        let header = self.header(range).await.map_err(|it| self.failure(&it))?;
-        self.revision = header.revision;
-        Ok(())
+    /// Returns the member's revision, from a linearizable read if it serves one.
+    pub async fn position(&mut self, range: &RangeRequest) -> Result<Position, Failure> {
+        let mut current = None;
+        if self.has_quorum {
+            let read = tokio::time::timeout(
+                LINEARIZABLE_TIMEOUT,
+                self.header(range, Consistency::Linearizable),
+            );
+            current = read.await.ok().and_then(Result::ok);
+            self.has_quorum = current.is_some();
+        }
+        let header = match current {
+            Some(header) => Ok(header),
+            None => self.header(range, Consistency::Serializable).await,
+        };
+        Ok(Position {
+            revision: header.map_err(|error| self.failure(&error))?.revision,
+            is_current: self.has_quorum,
+        })
     }
 
     /// Describes the failure of a read.
     pub fn failure(&self, error: &Error) -> Failure {
         let advice = if error.is(&api::Error::Compacted) {
-            "; try again, without a lagging member or with a narrower --prefix"
+            "; the comparison must end before the next compaction, and no member may lag behind the last"
         } else {
             ""
         };
@@ -59,11 +93,15 @@ impl Member {
     }
 
     /// Reads the first key of the range, which needs no further permission and takes no time.
-    async fn header(&self, range: &RangeRequest) -> Result<ResponseHeader, Error> {
+    async fn header(
+        &self,
+        range: &RangeRequest,
+        consistency: Consistency,
+    ) -> Result<ResponseHeader, Error> {
         let request = RangeRequest {
             key: range.key.clone(),
             count_only: true,
-            serializable: true,
+            serializable: consistency == Consistency::Serializable,
             ..Default::default()
         };
         Ok(self.read(request).await?.header.unwrap_or_default())
@@ -160,18 +198,17 @@ async fn probe(
 ) -> Result<(Member, ResponseHeader), Error> {
     let mut member = Member {
         name: String::new(),
-        revision: 0,
+        has_quorum: true,
         bounded: bounded.at(url)?,
         unbounded: unbounded.at(url)?,
         serves_stored: true,
     };
-    let header = match member.header(range).await {
+    let header = match member.header(range, Consistency::Serializable).await {
         Err(error) if is_unsupported(&error) || error.code() == Code::PermissionDenied => {
             member.serves_stored = false;
-            member.header(range).await?
+            member.header(range, Consistency::Serializable).await?
         }
         result => result?,
     };
-    member.revision = header.revision;
     Ok((member, header))
 }

@@ -1,19 +1,17 @@
 //! `etcdctl endpoint diff`: merges the keys of several members in key order, and prints those that differ.
 
+mod cut;
 mod members;
 mod pages;
-
-use std::io::Write as _;
-use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use api::mvccpb::KeyValue;
 use cli::{Command, Failure, Flag, exit};
 use futures_util::future::try_join_all;
 
-use self::members::Member;
+use self::cut::Cut;
 use self::pages::Pages;
-use crate::print::{DiffReport, Difference, Holding, UnsupportedFormat};
+use crate::print::{DiffReport, DiffSummary, Difference, Holding, UnsupportedFormat};
 use crate::range::open_range;
 use crate::{Ctl, online};
 
@@ -25,11 +23,6 @@ const REV: Flag<i64> = Flag::int(
 );
 const VALUES: Flag<bool> = Flag::switch("values", "also print the values of the keys that differ");
 
-/// How long a member gets to reach the revision of the others, before it counts as lagging.
-const CATCH_UP: Duration = Duration::from_secs(1);
-/// The pause between two requests for the revision of such a member.
-const CATCH_UP_POLL: Duration = Duration::from_millis(20);
-
 pub(super) fn command() -> Command {
     Command::new(
         "diff [options] [key]",
@@ -38,8 +31,9 @@ pub(super) fn command() -> Command {
     .long(
         "Reads every key from each member at one revision, and prints those that differ. With one \
          endpoint or --cluster it compares all members, and otherwise the given endpoints. An \
-         argument selects one key, or a prefix. The exit code is 0 if every member was read and \
-         they all agree. With authentication, reading a withdrawn member needs the root role.",
+         argument selects one key, or a prefix. If members that have the same log are at different \
+         revisions, it compares the latest values and leases of each. The exit code is 0 if every \
+         member was read, none lags, and they all agree. With authentication, reading a withdrawn member needs the root role.",
     )
     .flag(&PREFIX)
     .flag(&REV)
@@ -48,33 +42,53 @@ pub(super) fn command() -> Command {
 }
 
 async fn diff(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let mut range = selected_range(ctl)?;
+    let range = selected_range(ctl)?;
     ctl.config().await?;
     let unsupported = |error: UnsupportedFormat| Failure::new(exit::BAD_FEATURE, error);
     let mut report = DiffReport::new(ctl.style(), ctl.flag(&VALUES)).map_err(unsupported)?;
     let (mut members, unread) = members::connect(ctl, &range).await?;
-    if range.revision == 0 {
-        range.revision = common_revision(ctl, &mut members, &range).await?;
-    }
+    let cut = Cut::choose(&mut members, &range).await?;
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-    let mut readers: Vec<Pages> = members.iter().map(|it| Pages::new(it, &range)).collect();
+    let starts = members.iter().zip(&cut.revisions);
+    let readers = starts.map(|(member, &revision)| Pages::new(member, &range, revision));
+    let mut readers: Vec<Pages> = readers.collect();
+    let is_same: Comparison = if cut.is_offset {
+        has_same_content
+    } else {
+        Option::eq
+    };
     // The members that have agreed on every key so far.
     let mut groups = vec![(0..members.len()).collect::<Vec<_>>()];
     let mut keys = 0;
     while let Some(pairs) = next_key(&mut readers).await? {
         keys += 1;
-        if pairs.iter().any(|pair| *pair != pairs[0]) {
-            groups = groups.iter().flat_map(|it| split(it, &pairs)).collect();
-            report.difference(&mut ctl.call.out, &difference(&names, &pairs))?;
+        if pairs.iter().all(|pair| is_same(pair, &pairs[0])) {
+            continue;
         }
+        let parts = groups.iter().flat_map(|it| split(it, &pairs, is_same));
+        groups = parts.collect();
+        report.difference(&mut ctl.call.out, &difference(&names, &pairs))?;
+    }
+    if keys == 0 && range.range_end.is_empty() {
+        return Err(Failure::error(
+            "no member has this key; a prefix needs --prefix",
+        ));
     }
     groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
-    let named: Vec<_> = groups.iter().map(|it| names_of(it, &names)).collect();
-    report.finish(&mut ctl.call.out, range.revision, keys, &named, &unread)?;
-    if groups.len() > 1 || !unread.is_empty() {
-        return Err(Failure::silent(exit::ERROR));
+    let summary = DiffSummary {
+        revisions: names.iter().copied().zip(cut.revisions).collect(),
+        is_offset: cut.is_offset,
+        keys,
+        groups: groups.iter().map(|it| names_of(it, &names)).collect(),
+        behind: names_of(&cut.behind, &names),
+        unread,
+    };
+    report.finish(&mut ctl.call.out, &summary)?;
+    if summary.shows_agreement() {
+        Ok(())
+    } else {
+        Err(Failure::silent(exit::ERROR))
     }
-    Ok(())
 }
 
 fn selected_range(ctl: &Ctl<'_>) -> Result<RangeRequest, Failure> {
@@ -98,30 +112,13 @@ fn selected_range(ctl: &Ctl<'_>) -> Result<RangeRequest, Failure> {
     })
 }
 
-/// Returns the highest revision of the members, or that of a member which does not reach it.
-async fn common_revision(
-    ctl: &mut Ctl<'_>,
-    members: &mut [Member],
-    range: &RangeRequest,
-) -> Result<i64, Failure> {
-    let highest = members.iter().map(|it| it.revision).max().unwrap_or(0);
-    let mut common = highest;
-    for member in members {
-        let deadline = Instant::now() + CATCH_UP;
-        while member.revision < highest && Instant::now() < deadline {
-            tokio::time::sleep(CATCH_UP_POLL).await;
-            member.refresh(range).await?;
-        }
-        if member.revision < highest {
-            writeln!(
-                ctl.call.err,
-                "{} is at revision {}, behind {highest}. Later changes are not compared.",
-                member.name, member.revision
-            )?;
-        }
-        common = common.min(member.revision);
-    }
-    Ok(common)
+/// Returns whether two members have the same under a key.
+type Comparison = fn(&Option<KeyValue>, &Option<KeyValue>) -> bool;
+
+/// Ignores the revisions of the pairs, which an offset changes for every key that is written.
+#[allow(clippy::ref_option, reason = "it is a Comparison")]
+fn has_same_content(a: &Option<KeyValue>, b: &Option<KeyValue>) -> bool {
+    a.as_ref().map(|it| (&it.value, it.lease)) == b.as_ref().map(|it| (&it.value, it.lease))
 }
 
 /// Returns what each member has under the next key that any of them has.
@@ -135,11 +132,14 @@ async fn next_key(readers: &mut [Pages<'_>]) -> Result<Option<Vec<Option<KeyValu
     Ok(Some(readers.iter_mut().map(|it| it.take(&key)).collect()))
 }
 
-/// Splits a group of members into those that have equal pairs.
-fn split(group: &[usize], pairs: &[Option<KeyValue>]) -> Vec<Vec<usize>> {
+/// Splits a group of members into those that have the same pair.
+fn split(group: &[usize], pairs: &[Option<KeyValue>], is_same: Comparison) -> Vec<Vec<usize>> {
     let mut parts: Vec<Vec<usize>> = Vec::new();
     for &member in group {
-        match parts.iter_mut().find(|it| pairs[it[0]] == pairs[member]) {
+        match parts
+            .iter_mut()
+            .find(|it| is_same(&pairs[it[0]], &pairs[member]))
+        {
             Some(part) => part.push(member),
             None => parts.push(vec![member]),
         }
@@ -149,10 +149,12 @@ fn split(group: &[usize], pairs: &[Option<KeyValue>]) -> Vec<Vec<usize>> {
 
 fn difference<'a>(names: &[&'a str], pairs: &'a [Option<KeyValue>]) -> Difference<'a> {
     let everyone: Vec<usize> = (0..names.len()).collect();
-    let holdings = split(&everyone, pairs).into_iter().map(|group| Holding {
-        members: names_of(&group, names),
-        pair: pairs[group[0]].as_ref(),
-    });
+    let holdings = split(&everyone, pairs, Option::eq)
+        .into_iter()
+        .map(|group| Holding {
+            members: names_of(&group, names),
+            pair: pairs[group[0]].as_ref(),
+        });
     Difference(holdings.collect())
 }
 

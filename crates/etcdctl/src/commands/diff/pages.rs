@@ -30,9 +30,10 @@ pub(super) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    pub fn new(member: &'a Member, range: &RangeRequest) -> Self {
+    pub fn new(member: &'a Member, range: &RangeRequest, revision: i64) -> Self {
         let first = RangeRequest {
             limit: FIRST_PAGE_KEYS,
+            revision,
             ..range.clone()
         };
         Self {

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use testkit::inject::damage;
+use testkit::inject::links::Cut;
 use testkit::{Cluster, Etcdctl, interop, need, own, wait};
 
 use super::{enable_auth, retry};
@@ -118,4 +119,39 @@ async fn reads_large_values_that_follow_small_ones() {
     }
     let (out, code) = until_printed(&etcdctl, &["endpoint", "diff"], ": 0 of 29.");
     assert_eq!(code, 0, "{out}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compares_the_latest_values_if_the_revisions_are_offset() {
+    // A Stele member would shut down at the first entry whose changes differ.
+    let etcd = need!(interop::etcd(interop::Version::V37));
+    let mut cluster = Cluster::start(&[&etcd; 3], &[]);
+    let etcdctl = Etcdctl::new(own::etcdctl(), cluster.servers[0].url());
+    retry(&etcdctl, &["put", "first-name", "v"]);
+    cluster.assert_same_keys().await;
+    let last = &mut cluster.servers[2];
+    last.stop();
+    assert!(damage::replace(last.data_dir(), "first-name", "other-name") > 0);
+    last.restart().unwrap();
+    // The deletion raises the revision only where it finds the key.
+    retry(&etcdctl, &["del", "first-name"]);
+    retry(&etcdctl, &["put", "later", "same"]);
+    let wanted = "Keys whose latest values or leases differ: 1 of 2.";
+    let (out, code) = until_printed(&etcdctl, &["endpoint", "diff"], wanted);
+    assert!(out.starts_with("other-name\n") && code == 1, "{out}");
+    let (_, code) = until_printed(&etcdctl, &["endpoint", "diff", "lat"], "needs --prefix");
+    assert_eq!(code, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_lags_has_no_differences_but_prevents_success() {
+    let cluster = Cluster::start_linked(&vec![own::etcd(); 3], &[]).await;
+    let etcdctl = Etcdctl::new(own::etcdctl(), cluster.servers[0].url());
+    retry(&etcdctl, &["put", "first", "v"]);
+    cluster.assert_same_keys().await;
+    let id = cluster.member_id(2).await;
+    cluster.links().isolate(2, id, Cut::Reset);
+    retry(&etcdctl, &["put", "second", "v"]);
+    let (out, code) = until_printed(&etcdctl, &["endpoint", "diff"], "because m3 lacks them");
+    assert!(out.contains(": 0 of 1.") && code == 1, "{out}");
 }
