@@ -494,7 +494,8 @@ async fn emitted_puts_keep_a_negative_lease() {
     }
     ctl(&server).ok(&["del", "", "--prefix"]);
     back_up(&server, &[]);
-    let script = backup.run("diff", &["--from=3", "--emit-puts"]).ok();
+    let args = ["--from=3", "--emit-puts", "--leased"];
+    let script = backup.run("diff", &args).ok();
     super::shell(&script, &server);
     let keys = ctl(&server).ok(&["get", "", "--prefix", "-w=json"]);
     let keys: Value = serde_json::from_str(&keys).unwrap();
