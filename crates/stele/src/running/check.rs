@@ -4,7 +4,7 @@
 //! binds ports that the kernel chooses, and tests the permissions of the files to be written.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use backup::store::Location;
@@ -15,11 +15,15 @@ use go_compat::{Url, join_host_port, os_error, parse_host_port};
 use metrics::TlsMetrics;
 use net::Listener;
 use tls::AutoTls;
+use tls::inspect::{Authorities, Chain};
 
 use super::prepare::{self, failed};
 use super::ready_file::ReadyFile;
 use super::server::audit_failed;
 use super::{initial_members, peer_tls, port_zero, ports, seed};
+
+/// By default, Linux lets only privileged processes bind the ports below this one.
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 /// Fails if a start would fail on the configuration or on a file that it names. Also fails if the
 /// member would start but refuse its clients or write no backups because of such a file.
@@ -118,7 +122,49 @@ fn check_ports(configured: &Config, dirs: &DataDir) -> Result<(), StartError> {
             })?;
     }
     peer_tls::warn_if_rejected(&ports.peer_files, &config, None);
-    Ok(())
+    // Peers expect the names in the member list, which the flags need not match.
+    check_tls_files(&config.peer_tls, &config.listen_peer_urls, &[])?;
+    let listened = [
+        &config.listen_client_urls[..],
+        &config.listen_client_http_urls,
+    ]
+    .concat();
+    check_tls_files(&config.client_tls, &listened, &config.advertise_client_urls)
+}
+
+/// Fails on the files with which a start succeeds, but the handshakes on `listened` would fail.
+fn check_tls_files(
+    tls: &TlsConfig,
+    listened: &[Url],
+    advertised: &[Url],
+) -> Result<(), StartError> {
+    if tls.cert_file.is_empty() || !listened.iter().any(Url::is_tls) {
+        return Ok(());
+    }
+    let unusable = |message, file: &str, error: String| StartError::Fatal {
+        message,
+        error: format!("{file}: {error}"),
+    };
+    let (cert, ca) = (&tls.cert_file, &tls.trusted_ca_file);
+    if !ca.is_empty() {
+        Chain::from_file(ca)
+            .map_err(|error| unusable("the trusted CA file is empty", ca, error.to_string()))?;
+    }
+    check_certificate(cert, advertised)
+        .map_err(|error| unusable("the certificate would be rejected", cert, error))
+}
+
+/// Checks the validity period, the usage and the names of a server's certificate.
+fn check_certificate(file: &str, advertised: &[Url]) -> Result<(), String> {
+    let chain = Chain::from_file(file).map_err(|error| error.to_string())?;
+    // Only the clients know which CAs they trust, so the certificate vouches for itself.
+    let itself = Authorities::from_file(file).map_err(|error| error.to_string())?;
+    let verified = chain.verify_server(&itself);
+    verified.map_err(|error| error.to_string())?;
+    let is_wildcard = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let urls = advertised.iter().filter(|url| url.scheme == "https");
+    let mut hosts = urls.map(Url::hostname).filter(|host| !is_wildcard(host));
+    hosts.try_for_each(|host| chain.check_host(host))
 }
 
 /// If a start would generate a certificate in `dir`, checks its parameters, and turns TLS off for
@@ -165,6 +211,13 @@ fn bind_elsewhere(
     let (host, port) = parse_host_port(address).map_err(|e| format!("listen tcp: {e}"))?;
     let listener = net::bind(url, &join_host_port(host, "0"), false);
     let listener = listener.map_err(|error| error.replace(":0: ", &format!(":{port}: ")))?;
+    // The same privilege applies to the UDP port of that number, which no member uses.
+    if (1..FIRST_UNPRIVILEGED_PORT).contains(&port)
+        && let Err(error) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
+        && error.kind() == io::ErrorKind::PermissionDenied
+    {
+        return Err(format!("listen tcp {address}: bind: {}", os_error(&error)));
+    }
     if let Listener::Tcp(socket) = &listener
         && port != 0
         && !is_shared

@@ -5,11 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use serde_json::Value;
 use testkit::certs::Ca;
 use testkit::etcdctl::{Output, finish};
 use testkit::ports::Port;
-use testkit::{Server, own};
+use testkit::{Server, Skip, own};
 
 /// The directory and the ports of a member.
 struct Site {
@@ -107,6 +108,70 @@ fn the_check_fails_with_the_error_of_a_start() {
         assert!(tree(dir) == before, "{flags}");
         assert_eq!(last_error(&check), last_error(&site.run(flags)), "{flags}");
     }
+}
+
+#[test]
+fn the_check_fails_on_files_with_which_no_handshake_succeeds() {
+    let site = Site::new();
+    let dir = site.dir.path();
+    let ca = Ca::new("ca");
+    ca.issue(dir, "good", "a");
+    ca.issue_with(dir, "old", "a", |it| {
+        it.not_after = date_time_ymd(2020, 1, 1)
+    });
+    ca.issue_with(dir, "client", "a", |it| {
+        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    });
+    fs::write(dir.join("junk"), "junk").unwrap();
+    let clients = "--listen-client-urls=https://CLIENT --advertise-client-urls=https://CLIENT";
+    for (urls, flag) in [
+        (clients, "--"),
+        ("--listen-peer-urls=https://PEER", "--peer-"),
+    ] {
+        let check = |pair: &str, more: &str| {
+            let files = format!("{flag}cert-file={pair}.crt {flag}key-file={pair}.key");
+            site.run(&format!("--check-config {urls} {files} {more}"))
+        };
+        check("good", "").ok();
+        let mut cases = vec![
+            (check("old", ""), "expired"),
+            (check("client", ""), "serverAuth"),
+            (check("good", &format!("{flag}trusted-ca-file=junk")), "PEM"),
+        ];
+        if urls == clients {
+            let other = "--advertise-client-urls=https://other.test:1";
+            cases.push((check("good", other), "other.test"));
+        }
+        for (output, cause) in cases {
+            assert_eq!(output.code, 1, "{flag} {cause}");
+            assert!(last_error(&output).contains(cause), "{}", output.err());
+        }
+    }
+}
+
+#[test]
+fn the_check_fails_on_a_privileged_port() {
+    // A new network namespace has the default limit, and an unmapped user has no privilege there.
+    let unprivileged = |program: &Path, args: &[&str]| {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--net"]).arg(program).args(args);
+        command.stdin(Stdio::null()).output()
+    };
+    let is_possible =
+        unprivileged(&own::etcd(), &["--version"]).is_ok_and(|it| it.status.success());
+    if !is_possible {
+        return testkit::skip::report(&Skip::new("needs a user namespace"));
+    }
+    let args = ["--check-config", "--listen-peer-urls=http://0.0.0.0:443"];
+    let log = String::from_utf8(unprivileged(&own::etcd(), &args).unwrap().stderr).unwrap();
+    assert!(log.contains("443: bind: permission denied"), "{log}");
+}
+
+#[test]
+fn the_check_without_settings_says_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let check = etcd(dir.path(), ["--check-config"]);
+    assert!(check.ok().contains("only the defaults were checked"));
 }
 
 #[test]
