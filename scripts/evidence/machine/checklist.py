@@ -39,6 +39,7 @@ def prepare_administrator(artifacts: Artifacts) -> None:
 def install_package(guest: Guest) -> None:
     guest.run(block("operating/install.md", "apt install ./dist"))
     guest.wait_for("etcdctl put single member")
+    guest.run("etcdctl del single")
     guest.run("test -e /etc/stele/act-as-release")
 
 
@@ -72,12 +73,29 @@ def expect_healthy(guests: list[Guest]) -> None:
     expect("migration" not in status.lower(), f"a new cluster counts as a migration:\n{status}")
 
 
+def expect_refusals(guest: Guest) -> None:
+    """A member that has keys, or settings in a drop-in, is left alone."""
+    drop_in = "/etc/systemd/system/etcd.service.d/own.conf"
+    add_drop_in = f"printf '[Service]\\nEnvironment=ETCD_NAME=own\\n' | install -D -m 644 /dev/stdin {drop_in}"
+    process = guest.run(MAIN_PID)
+    for change, message, undo in [
+        ("etcdctl put used yes", "not a single member without keys", "etcdctl del used"),
+        (add_drop_in, "shows other settings", f"rm {drop_in}"),
+    ]:
+        guest.run(f"{change}\nsystemctl daemon-reload")
+        output = host.run(page_commands("install.sh"))
+        expect(message in output and ": started" not in output, f"the installation was not refused:\n{output}")
+        guest.run(f"{undo}\nsystemctl daemon-reload\ntest ! -e /etc/etcd")
+    expect(guest.run(MAIN_PID) == process, "a refused installation has restarted the member")
+
+
 def set_up(guests: list[Guest]) -> None:
     host.run(page_commands("etcdutl init m1="))
     for settings in Path("etcd-cluster").glob("*/etcd.env"):
         with settings.open("a") as file:
             file.writelines(f"ETCD_{flag.upper().replace('-', '_')}={value}\n" for flag, value in SLOW_FLAGS.items())
-    # The loop would go on after a failure, and the wait after it would never end.
+    expect_refusals(guests[0])
+    # After a failure, the wait would never end.
     output = host.run(page_commands("install.sh"))
     expect(output.count(": started") == len(guests), f"not all members have started:\n{output}")
     host.run(page_commands("etcdctl endpoint health"))

@@ -4,7 +4,7 @@
 //! user, whatever the member is called.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
@@ -143,6 +143,13 @@ impl Authority {
         let path = admin.join(format!("{name}.crt"));
         let key_path = path.with_extension("key");
         let bundle = read(&path)?;
+        if !key_path.exists() {
+            return refuse(format!(
+                "{} is missing, so nothing can be signed; if the cluster uses your own CA, issue the \
+                 certificates there",
+                key_path.display()
+            ));
+        }
         let Ok(key) = KeyPair::from_pem(&read(&key_path)?) else {
             return refuse(format!("{} has no private key", key_path.display()));
         };
@@ -175,6 +182,14 @@ impl Authority {
     /// Adds the CA's certificate to a folder.
     pub fn add_certificate(&self, files: &mut Files) {
         files.public(format!("{}.crt", self.name), &self.bundle);
+    }
+
+    /// Returns the path and the new text of the copy of the CA's certificate file in `folder`, if
+    /// that is outdated.
+    pub fn outdated_copy(&self, folder: &Path) -> Option<(PathBuf, String)> {
+        let path = folder.join(format!("{}.crt", self.name));
+        let is_outdated = read(&path).is_ok_and(|copy| copy != self.bundle);
+        is_outdated.then(|| (path, self.bundle.clone()))
     }
 
     /// Adds the CA's private key to a folder.

@@ -85,6 +85,12 @@ impl Folder {
         validity: Duration,
         interrupt: &Interrupt,
     ) -> Result<Expiry, Error> {
+        let is_meant = |member: &Member| member.name == name || member.host.to_string() == name;
+        if self.members.iter().any(is_meant) || matches!(Host::parse(name), Ok(Host::Address(_))) {
+            return refuse(format!(
+                "{name} names a member or a host, and not a user; to add a member, write NAME=HOST"
+            ));
+        }
         check_name(name)?;
         let ca = self.authority(CLIENT_CA, validity)?;
         let holder = if is_user {

@@ -2,6 +2,9 @@
 //!
 //! A renewed certificate keeps its key. Only one file of a pair then changes, by a rename, so the
 //! pair matches at every moment. That matters for etcd, which reads both files at each handshake.
+//!
+//! A renewal also replaces the copies of the CA files with those in `admin`, which is how a CA is
+//! added and retired.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -54,6 +57,7 @@ impl Folder {
             let ca = self.authority(certificate.ca, validity)?;
             let path = self.root.join(&certificate.path);
             let text = ca.renew(&path)?;
+            renewed.extend(ca.outdated_copy(&disk::parent(&path)));
             renewed.push((path, text));
             files.push((certificate.path, ca.expiry));
         }

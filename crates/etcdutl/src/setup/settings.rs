@@ -167,6 +167,9 @@ impl Backups {
             Err(error) => refuse(error),
         };
         let directory = parse(text)?;
+        if directory.as_deref() == Some(Path::new("/")) {
+            return refuse("the backups need a directory of their own");
+        }
         // `install.sh` takes the path from the URL, and does not decode it.
         let url = match &directory {
             Some(directory) => format!("file://{}", path_text(directory)?),

@@ -56,7 +56,7 @@ fn renew_command() -> Command {
         "Renews the certificates in the folder that `etcdutl init` has written: all of them, or \
          those of the named members and users. It prints the command that installs them, which \
          needs no restart. A renewed certificate has the same key and names, and the old one stays \
-         valid until it expires.",
+         valid until it expires. Their copies of the CA files are replaced with those in admin.",
     )
     .examples("  # Renew all certificates, and print the command that installs them without a restart.\n  \
          # They keep their keys and names.\n  \
@@ -115,14 +115,19 @@ fn issue_client(
     let expiry = interruptible(|interrupt| folder.add_client(name, is_user, validity, interrupt))?;
     let created = dir.join(USERS).join(name);
     let (shown, until) = (created.display(), valid_until(expiry));
-    writeln!(call.out, "Created {shown}. Its certificate is {until}.")?;
+    writeln!(
+        call.out,
+        "Created {shown}, for a client; a member would be NAME=HOST. Its certificate is {until}."
+    )?;
     writeln!(
         call.out,
         "The client needs ca.crt, {name}.crt and {name}.key from that folder."
     )?;
-    if is_user && name != "root" {
-        let steps = Steps::new(dir, &folder.placement).add_user(name);
-        write!(call.out, "{steps}")?;
+    let steps = Steps::new(dir, &folder.placement);
+    if !is_user {
+        write!(call.out, "{}", steps.add_password_user())?;
+    } else if name != "root" {
+        write!(call.out, "{}", steps.add_user(name))?;
     }
     Ok(())
 }

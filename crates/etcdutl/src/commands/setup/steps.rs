@@ -11,6 +11,8 @@ use crate::setup::{
     initial_cluster,
 };
 
+const IF_STUCK: &str = "If that takes a minute, interrupt it, and read the members' logs:";
+
 /// Numbered steps, each with a text and its commands.
 pub(super) struct Steps<'a> {
     /// The cluster folder, as a word of a command.
@@ -35,12 +37,12 @@ impl<'a> Steps<'a> {
         }
         self.start(members);
         self.add(
-            "Point etcdctl at the cluster, and wait until it has formed:",
+            &format!("Point etcdctl at the cluster, and wait until it has formed.\n{IF_STUCK}"),
             vec![self.load_admin(), wait_until_healthy("")],
         );
         self.add(
             "Record that the cluster exists, so that members without data never form an empty one:",
-            self.edit_settings(members, "s/STATE=new/STATE=existing/"),
+            vec![self.edit_settings(members, "s/STATE=new/STATE=existing/")],
         );
         self.check();
         self
@@ -51,15 +53,17 @@ impl<'a> Steps<'a> {
         self.start(std::slice::from_ref(member));
         let only = format!("ETCDCTL_ENDPOINTS={} ", shell_word(&member.client_url()));
         self.add(
-            "Wait until it has joined the cluster and caught up:",
+            &format!("Wait until it has joined the cluster and caught up.\n{IF_STUCK}"),
             vec![self.load_admin(), wait_until_healthy(&only)],
         );
         let assign = |variable: &str, value: String| format!("s|{variable}=.*|{variable}={value}|");
         let list = assign("ETCD_INITIAL_CLUSTER", initial_cluster(cluster));
         let endpoints = assign("ETCDCTL_ENDPOINTS", endpoints(cluster));
-        let mut commands = self.edit_settings(cluster, &list);
-        commands.push(format!("sed -i '{endpoints}' {}", self.admin_settings()));
-        commands.push(self.load_admin());
+        let commands = vec![
+            self.edit_settings(cluster, &list),
+            format!("sed -i '{endpoints}' {}", self.admin_settings()),
+            self.load_admin(),
+        ];
         self.add(
             "Add it to the settings of the members and of etcdctl. No restart is needed:",
             commands,
@@ -71,7 +75,10 @@ impl<'a> Steps<'a> {
     /// Returns the steps that create a user with its own prefix.
     pub fn add_user(mut self, name: &str) -> Self {
         self.add(
-            &format!("Unless the user exists, create it. This one may read and write the keys that start with /{name}/:"),
+            &format!(
+                "If you manage the users with `etcdctl auth apply`, add this one to that file, because --prune deletes\n\
+                 all others. Otherwise create it. This one may read and write the keys that start with /{name}/:"
+            ),
             vec![
                 self.load_admin(),
                 format!("etcdctl user add {name} --no-password"),
@@ -90,6 +97,16 @@ impl<'a> Steps<'a> {
         self
     }
 
+    /// Returns the step for a certificate without a user name.
+    pub fn add_password_user(mut self) -> Self {
+        self.add(
+            "The certificate only lets a client connect. Create a user with a password for it to log in as, with\n\
+             `etcdctl user add NAME` and `etcdctl user grant-role NAME ROLE`, or with `etcdctl auth apply`.",
+            Vec::new(),
+        );
+        self
+    }
+
     /// Returns the steps that install renewed certificates.
     pub fn renew(mut self, members: &[Member], has_users: bool) -> Self {
         if let Placement::Hosts { config_dir, .. } = self.placement
@@ -101,13 +118,13 @@ impl<'a> Steps<'a> {
                 path_word(config_dir)
             );
             self.add(
-                "Install the members' certificates. They take effect without a restart:",
-                vec![self.send(members, "server.crt peer.crt", &install)],
+                "Install the members' certificates and CA files. They take effect without a restart:",
+                vec![self.send(members, "ca.crt peer-ca.crt server.crt peer.crt", &install)],
             );
         }
         if has_users {
             self.add(
-                "Give each client its new certificate. Its key stays the same.",
+                "Give each client its new certificate and ca.crt. Its key stays the same.",
                 Vec::new(),
             );
         }
@@ -145,7 +162,7 @@ impl<'a> Steps<'a> {
         let install = "mkdir -p etcd-init && tar -xoC etcd-init && sh etcd-init/install.sh && rm -r etcd-init";
         self.add(
             "With Stele installed on each new host, install its folder and start its member. If the package has\n\
-             started a single member there, install.sh stops it and moves its data aside:",
+             started a single member there that has no keys, install.sh stops it and moves its data aside:",
             vec![self.send(members, ".", install)],
         );
     }
@@ -156,28 +173,21 @@ impl<'a> Steps<'a> {
 
     /// Returns a loop that pipes an archive of `files` from each member's folder into `command` on its host.
     fn send(&self, members: &[Member], files: &str, command: &str) -> String {
-        let pair = |member: &Member| format!("{}={}", member.name, member.host);
-        let pairs: Vec<String> = members.iter().map(pair).collect();
-        let (pairs, dir, command) = (pairs.join(" "), &self.dir, shell_word(command));
-        format!(
-            "for m in {pairs}; do\n  \
-             tar -cC {dir}/${{m%=*}} {files} | ssh root@${{m#*=}} \\\n    {command}\n\
-             done"
-        )
+        let (dir, command) = (&self.dir, shell_word(command));
+        let body =
+            format!("tar -cC {dir}/${{m%=*}} {files} | ssh root@${{m#*=}} \\\n    {command}");
+        for_each(members, &body)
     }
 
-    /// Returns the commands that run a `sed` script on the members' settings, here and on their hosts.
-    fn edit_settings(&self, members: &[Member], script: &str) -> Vec<String> {
-        let sed = format!("sed -i {}", shell_word(script));
-        let mut commands = vec![format!("{sed} {}/*/{MEMBER_SETTINGS}", self.dir)];
-        if !self.placement.is_local() {
-            let hosts: Vec<String> = members.iter().map(|it| it.host.to_string()).collect();
-            commands.push(format!(
-                "for host in {}; do\n  ssh root@$host \"{sed} /etc/default/etcd\"\ndone",
-                hosts.join(" ")
-            ));
+    /// Returns the command that runs a `sed` script on the members' settings, here and on their hosts.
+    fn edit_settings(&self, members: &[Member], script: &str) -> String {
+        let (dir, sed) = (&self.dir, format!("sed -i {}", shell_word(script)));
+        if self.placement.is_local() {
+            return format!("{sed} {dir}/*/{MEMBER_SETTINGS}");
         }
-        commands
+        let here = format!("{sed} {dir}/${{m%=*}}/{MEMBER_SETTINGS}");
+        let there = format!("ssh root@${{m#*=}} \"{sed} /etc/default/etcd\"");
+        for_each(members, &format!("{here} &&\n    {there}"))
     }
 
     fn admin_settings(&self) -> String {
@@ -193,8 +203,16 @@ impl<'a> Steps<'a> {
     }
 }
 
+/// Returns a loop that runs `body` with `$m` as `NAME=HOST` of each member, up to the first failure.
+fn for_each(members: &[Member], body: &str) -> String {
+    let pair = |member: &Member| format!("{}={}", member.name, member.host);
+    let pairs: Vec<String> = members.iter().map(pair).collect();
+    format!("for m in {}; do\n  {body} || break\ndone", pairs.join(" "))
+}
+
+/// The errors are hidden, because they would bury the error of an earlier step.
 fn wait_until_healthy(variables: &str) -> String {
-    format!("until {variables}etcdctl endpoint health; do sleep 1; done")
+    format!("until {variables}etcdctl endpoint health 2>/dev/null; do sleep 1; done")
 }
 
 /// Indents the commands by five spaces, and no other line by as many.

@@ -85,6 +85,7 @@ fn bad_input_is_refused_before_anything_is_written() {
         ("a=db --backup-url ''", "invalid backup URL"),
         ("a=db --backup-url backups", "absolute path"),
         ("a=db --backup-url s3://me:secret@b", "credentials"),
+        ("a=db --backup-url file:///", "of their own"),
         ("a=db --dir .", "current directory"),
     ] {
         assert_refused(&mut shell, &format!("etcdutl init {arguments}"), message);
@@ -96,6 +97,8 @@ fn bad_input_is_refused_before_anything_is_written() {
         ("init c=10.0.0.3", "never overwritten"),
         ("cert issue app", "never overwritten"),
         ("cert issue ../app", "invalid name"),
+        ("cert issue a", "write NAME=HOST"),
+        ("cert issue 10.0.0.5", "write NAME=HOST"),
         ("cert issue ca", "cannot be called ca"),
         ("cert issue a=10.0.0.3", "two members have the name"),
         ("cert issue c=10.0.0.2", "the same host"),
@@ -107,6 +110,9 @@ fn bad_input_is_refused_before_anything_is_written() {
     // Renewing this certificate would make another cluster's root the root of this one.
     shell.ok("etcdutl init a=db --dir other; cp other/admin/root.crt etcd-cluster/b/server.crt");
     assert_refused(&mut shell, "etcdutl cert renew", "not issued by ca.crt");
+
+    shell.ok("rm etcd-cluster/admin/ca.key");
+    assert_refused(&mut shell, "etcdutl cert issue c=10.0.0.3", "your own CA");
 }
 
 #[test]

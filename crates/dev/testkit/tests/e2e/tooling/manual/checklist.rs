@@ -1,6 +1,8 @@
 //! The production checklist, with its commands as printed, on simulated hosts. The shell's home is
 //! the administrator's machine.
 
+use std::fs;
+
 use testkit::ports::Port;
 use testkit::{need, own};
 
@@ -10,6 +12,7 @@ use super::printed::printed_commands;
 use super::shell;
 
 const PAGE: &str = "docs/operating/checklist.md";
+const UNIT: &str = include_str!("../../../../../../../packaging/etcd.service");
 
 /// Runs commands on the administrator's machine.
 #[track_caller]
@@ -38,6 +41,13 @@ fn set_up(hosts: &mut Hosts) {
     administer(hosts, mount_and_install);
     let output = administer(hosts, &init.replace("/mnt/etcd-backups", "$HOME/backups"));
     assert_eq!(printed_commands(&output), steps);
+
+    // Only the run that creates the backup directory changes its owner. Both runs stop at m1.
+    hosts.ok(1, "touch dies");
+    administer(hosts, &installation(&output).repeat(2));
+    assert_eq!(hosts.read(1, "chowned").lines().count(), 1);
+    hosts.ok(1, "rm dies");
+    hosts.ok(2, "test ! -e /etc/etcd");
     follow(hosts, &output, "m3");
 }
 
@@ -66,20 +76,88 @@ fn check(hosts: &mut Hosts) {
     }
 }
 
-/// The fourth host begins with the settings of another cluster.
+/// Returns the loop that installs members, among the steps in the output of `etcdutl`.
+fn installation(output: &str) -> String {
+    let commands = printed_commands(output);
+    commands
+        .split_inclusive("done\n")
+        .next()
+        .unwrap()
+        .to_owned()
+}
+
+/// Expects an installation to fail with `message`, and to leave the host's files and service alone.
+#[track_caller]
+fn assert_refused(hosts: &mut Hosts, host: usize, install: &str, message: &str) {
+    let state = "find etc -type f -exec cksum {} + | sort; systemctl show";
+    let before = hosts.ok(host, state);
+    let output = administer(hosts, install);
+    assert!(output.contains(message), "{output}");
+    assert_eq!(hosts.ok(host, state), before);
+}
+
+/// The fourth host begins with the settings of another cluster, and gets each other sign of a member.
+fn refuse_other_members(hosts: &mut Hosts, install: &str) {
+    assert_refused(hosts, 4, install, "etcd has other settings");
+    hosts.ok(4, "rm /etc/default/etcd");
+    for (file, text, message) in [
+        (
+            "drop-in.conf",
+            "ExecStart=/usr/bin/etcd --config-file x",
+            "shows other settings",
+        ),
+        (
+            "drop-in.conf",
+            "Environment=ETCD_NAME=other",
+            "shows other settings",
+        ),
+        ("etc/etcd/server.key", "other", "has another server.key"),
+        ("var/lib/etcd/default/member", "", "has data"),
+    ] {
+        hosts.write(4, file, text);
+        assert_refused(hosts, 4, install, message);
+        fs::remove_file(hosts.root(4).join(file)).unwrap();
+    }
+    let single = r#"(unset "${!ETCDCTL_@}"; ETCDCTL_ENDPOINTS=10.0.0.4:2379 etcdctl"#;
+    administer(
+        hosts,
+        &format!("start_single_member 4; {single} put used yes)"),
+    );
+    assert_refused(hosts, 4, install, "not a single member without keys");
+    administer(hosts, &format!("{single} del used)"));
+    assert_refused(
+        hosts,
+        3,
+        &install.replace("m4=127.0.0.4", "m4=127.0.0.3"),
+        "has other settings",
+    );
+}
+
 fn add_member(hosts: &mut Hosts) {
     let output = administer(hosts, "etcdutl cert issue m4=10.0.0.4");
-    let commands = printed_commands(&output);
-    let install = commands.split_inclusive("done\n").next().unwrap();
-    let refusal = hosts.shell.run(install);
-    assert!(refusal.contains("of another cluster"), "{refusal}");
-    hosts.ok(4, "test ! -e /etc/etcd && rm /etc/default/etcd");
+    let install = &installation(&output);
+    refuse_other_members(hosts, install);
+    hosts.ok(4, "touch dies");
+    let failure = administer(hosts, install);
+    assert!(
+        failure.contains("does not run") && !failure.contains("started"),
+        "{failure}"
+    );
+    hosts.ok(4, "rm -r dies /var/lib/etcd/default.before-*");
 
     follow(hosts, &output, "m4");
     for host in hosts.all() {
         hosts.ok(host, "grep '^ETCD_INITIAL_CLUSTER=.*m4=' /etc/default/etcd");
     }
     hosts.eventually(1, "etcdctl endpoint health", &hosts.endpoint(4));
+
+    // Files that fail the check do not replace those of the running member.
+    administer(
+        hosts,
+        "cp etcd-cluster/m4/server.key . && cp etcd-cluster/m4/{peer,server}.key",
+    );
+    assert_refused(hosts, 4, install, "does not match");
+    administer(hosts, "mv server.key etcd-cluster/m4");
 
     // A repeated installation keeps the member's data in place.
     administer(hosts, install);
@@ -98,6 +176,25 @@ fn renew(hosts: &mut Hosts) {
         }
     }
     hosts.eventually(1, "etcdctl put color green", "OK");
+}
+
+/// Replaces the clients' CA by the three steps of `security.md`.
+fn replace_ca(hosts: &mut Hosts) {
+    administer(hosts, "etcdutl init a=db --dir new; etcdutl cert issue app");
+    for change in [
+        "cat new/admin/ca.crt >> etcd-cluster/admin/ca.crt",
+        "cp new/admin/ca.key etcd-cluster/admin",
+        "cp new/admin/ca.crt etcd-cluster/admin",
+    ] {
+        let output = administer(hosts, &format!("{change}; etcdutl cert renew"));
+        administer(hosts, &printed_commands(&output));
+        hosts.eventually(1, "etcdctl put color red", "OK");
+    }
+    let copies = "etcd-cluster/{*,users/app}/ca.crt host?/etc/etcd/ca.crt";
+    administer(
+        hosts,
+        &format!("for copy in {copies}; do cmp $copy new/admin/ca.crt; done"),
+    );
 }
 
 /// Without their data and their backups, the members wait only because of the checklist's step 4.
@@ -125,10 +222,12 @@ fn cluster_starts_grows_and_never_forms_again_without_its_data() {
     let mut hosts = Hosts::install(4, &own::etcd(), &[]);
     let variable = format!("METRICS_PORT={}", metrics_port.number());
     hosts.shell.ok(&variable);
+    fs::write(hosts.shell.home().join("etcd.service"), UNIT).unwrap();
     hosts.shell.ok(include_str!("checklist.sh"));
     set_up(&mut hosts);
     check(&mut hosts);
     add_member(&mut hosts);
     renew(&mut hosts);
+    replace_ca(&mut hosts);
     lose_everything(&mut hosts);
 }

@@ -7,13 +7,17 @@ etcdutl() {
   command etcdutl "$@" "${ports[@]}"
 }
 
-relocate() { sed -E "s#([ =])/(etc|var)/#\1$ROOT/\2/#g" "$@"; }
+relocate() {
+  sed -E -e "s#([ =])/(etc|var)/#\1$ROOT/\2/#g" -e "s/localhost:2379/127.0.0.${ROOT##*host}:$MANUAL_CLIENT_PORT/" "$@"
+}
 
 # ssh root@ADDRESS COMMAND: runs the command in the directory of the host with that address.
 ssh() (
   export ROOT=$HOME/host${1##*.}
+  sleep() { :; }
   export STELE_RELEASE_FILE=$ROOT/etc/stele/act-as-release
-  export -f relocate sh install chown runuser systemctl launch halt is_running run_etcd
+  unset "${!ETCDCTL_@}"
+  export -f relocate sh install chown runuser systemctl journalctl sleep launch halt is_running run_etcd
   cd "$ROOT" && bash -c "$(relocate <<<"$2")"
 )
 
@@ -24,24 +28,32 @@ install() {
   command install "$@"
 }
 
-chown() { :; }
+chown() { echo "${@: -1}" >>"$ROOT/chowned"; }
+
+journalctl() { :; }
 
 runuser() { "${@:4}"; }
 
+# With the file `dies`, a started service is gone at once.
 systemctl() {
-  [ "$1" != enable ] || return 0
-  halt etcd
-  [ "$1" = stop ] || launch etcd run_etcd
+  case $1 in
+    cat) cat ~/etcd.service "$ROOT/drop-in.conf" 2>/dev/null | relocate ;;
+    show) if is_running etcd; then cat "$ROOT/etcd.pid"; else echo 0; fi ;;
+    stop) halt etcd ;;
+    start) [ -e "$ROOT/dies" ] || launch etcd run_etcd ;;
+  esac
 }
 
 # start_single_member N: leaves a host as the Debian package does.
 start_single_member() (
   ROOT=$HOME/host$1
-  rm "$ROOT/etc/default/etcd"
+  unset "${!ETCDCTL_@}"
+  rm -f "$ROOT/etc/default/etcd"
   mkdir "$ROOT/etc/stele"
   echo auto >"$ROOT/etc/stele/act-as-release"
   local client=http://127.0.0.$1:$MANUAL_CLIENT_PORT
   launch etcd etcd --data-dir "$ROOT/var/lib/etcd/default" --listen-client-urls "$client" \
     --listen-peer-urls "http://127.0.0.$1:$MANUAL_PEER_PORT"
   until ETCDCTL_ENDPOINTS=$client etcdctl put kept value; do sleep 0.1; done
+  ETCDCTL_ENDPOINTS=$client etcdctl del kept
 )
