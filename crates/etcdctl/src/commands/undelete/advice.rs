@@ -44,16 +44,40 @@ impl Advice {
         }
     }
 
-    /// Returns the command that undoes the deletions of the revisions `since` to `until`.
-    pub fn apply(&self, since: i64, until: i64) -> String {
+    /// Returns the command that lists the deletions of a window.
+    pub fn preview(&self, window: Window) -> String {
+        format!("{} {}", self.undelete(window), self.key_argument())
+    }
+
+    /// Returns the command that undoes the deletions of a window.
+    pub fn apply(&self, window: Window) -> String {
+        format!("{} --apply {}", self.undelete(window), self.key_argument())
+    }
+
+    fn undelete(&self, Window { since, until }: Window) -> String {
         let mut words = vec![self.etcdctl("undelete")];
-        if since != until {
+        if until != Some(since) {
             words.push(format!("--since {since}"));
         }
-        words.push(format!("--rev {until}"));
+        words.extend(until.map(|until| format!("--rev {until}")));
         words.extend(self.rules.iter().cloned());
-        words.push(format!("--apply {}", self.key_argument()));
         words.join(" ")
+    }
+
+    /// Returns how to get space for the keys without the usual cure, which would destroy them.
+    pub fn make_room(&self, window: Window, has_alarm: bool) -> Vec<String> {
+        let last = window.since - 1;
+        let mut lines = vec![
+            format!(
+                "Do not compact beyond revision {last}, even if `etcdctl status` advises it: that discards the deleted keys."
+            ),
+            "Raise --quota-backend-bytes on all members, or compact up to that revision and defragment. Then run:".to_owned(),
+        ];
+        if has_alarm {
+            lines.push(format!("  {}", self.etcdctl("alarm disarm")));
+        }
+        lines.push(format!("  {}", self.apply(window)));
+        lines
     }
 
     /// Returns the lines that lead to the backups. Without a window, the deletion has yet to be found.
@@ -62,10 +86,7 @@ impl Advice {
         status: Option<&BackupStatusResponse>,
         window: Option<Window>,
     ) -> Vec<String> {
-        let mut lines = vec![match window {
-            Some(_) => "To bring the keys back from the continuous backups, run:".to_owned(),
-            None => "To list the deletions in the continuous backups, run:".to_owned(),
-        }];
+        let mut lines = vec!["To list the deletions in the continuous backups, run:".to_owned()];
         if status.is_some() {
             lines.push(format!("  {} > /dev/null", self.etcdctl("backup now")));
         }
@@ -97,7 +118,7 @@ impl Advice {
 
     fn diff(&self, source: &str, window: Window) -> Vec<String> {
         let mut words = vec![format!(
-            "  etcdutl backup diff {source} --from {}",
+            "etcdutl backup diff {source} --deleted --from {}",
             window.since - 1
         )];
         words.extend(window.until.map(|until| format!("--to {until}")));
@@ -107,19 +128,20 @@ impl Advice {
             "key"
         };
         words.push(format!("--{flag}={}", shell_word(&self.selection.key)));
+        let listing = words.join(" ");
         words.extend(self.rules.iter().cloned());
-        words.push("--emit-puts > undo.sh".to_owned());
         let variables = self.globals.iter();
         let variables =
             variables.map(|(name, word)| format!("{}={word} ", environment::variable(name)));
-        let script = format!("  {}sh undo.sh", variables.collect::<Vec<_>>().concat());
-        let mut lines = vec![words.join(" "), script];
-        if window.until != Some(window.since) {
-            lines.push(
-                "The script also rolls back the keys that these revisions modified.".to_owned(),
-            );
-        }
-        lines
+        vec![
+            format!("  {listing}"),
+            "To bring those keys back, run:".to_owned(),
+            format!(
+                "  (umask 077 && {} --emit-puts > undo.sh) && {}sh undo.sh",
+                words.join(" "),
+                variables.collect::<Vec<_>>().concat()
+            ),
+        ]
     }
 
     fn etcdctl(&self, command: &str) -> String {

@@ -4,11 +4,12 @@
 //! halved, and its size is remembered.
 
 use std::cell::Cell;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::response_op::Response;
-use api::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, RangeResponse};
+use api::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, RangeResponse, StatusRequest};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use cli::Failure;
@@ -29,6 +30,15 @@ const MAX_READ_BYTES: usize = 4 << 20;
 const MAX_PAGE_KEYS: i64 = 2000;
 /// Timeout of each request after the first, unless `--command-timeout` is given. It covers a failover.
 const PATIENCE: Duration = Duration::from_mins(1);
+/// Bytes that the database stores with each key and value: the revisions, and the page's entry.
+const RECORD_OVERHEAD_BYTES: u64 = 48;
+
+/// What the space quota leaves for new keys.
+pub(super) enum Room {
+    Bytes(u64),
+    /// The NOSPACE alarm is active.
+    Alarm,
+}
 
 /// The result of a write, for one key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,6 +104,32 @@ impl Cluster {
 
     pub fn history(&self, range: &KeyRange, revisions: [i64; 2]) -> History {
         History::between(&self.client, range, revisions, self.patience)
+    }
+
+    /// Returns the revisions that can be read: from that of the last compaction, or 1, to the present.
+    pub async fn readable(&self, range: &KeyRange) -> Result<RangeInclusive<i64>, Error> {
+        let present = revision(&self.client, range, 0).await?;
+        let (mut low, mut high) = (1, present);
+        while low < high {
+            let middle = low.midpoint(high);
+            match revision(&self.client, range, middle).await {
+                Ok(_) => high = middle,
+                Err(error) if error.is(&api::Error::Compacted) => low = middle + 1,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(low..=present)
+    }
+
+    /// Returns `None` without a quota, or if the member does not tell it: etcd does only since 3.6,
+    /// and only to root.
+    pub async fn room(&self) -> Option<Room> {
+        let status = self.client.status(StatusRequest {}).await.ok()?;
+        if status.errors.iter().any(|it| it.contains("NOSPACE")) {
+            return Some(Room::Alarm);
+        }
+        let free = status.db_size_quota.saturating_sub(status.db_size_in_use);
+        (status.db_size_quota > 0).then(|| Room::Bytes(free.try_into().unwrap_or(0)))
     }
 
     /// Reads one key at a revision, or at present for 0.
@@ -250,6 +286,11 @@ fn only_pair(response: &RangeResponse) -> Option<KeyValue> {
 
 pub(super) fn size(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len()
+}
+
+/// Estimates the space in the database of this many pairs and bytes. Its pages are filled to 90%.
+pub(super) const fn stored_bytes(pairs: u64, bytes: u64) -> u64 {
+    (bytes + pairs * RECORD_OVERHEAD_BYTES) * 10 / 9
 }
 
 /// Lowers a limit to half of an amount that was refused.

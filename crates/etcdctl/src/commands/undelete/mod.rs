@@ -2,30 +2,32 @@
 //!
 //! Unless the user names the revisions, [`search`] finds the latest deletion. Each [`Slice`] then lists
 //! deleted keys and what has happened to them since, and the [`Restorer`] writes them back by the rules
-//! of [`write_back`].
+//! of [`write_back`]. `--apply` first makes a silent preview, so that a refusal precedes every write.
 
 mod advice;
 mod cluster;
+mod earlier;
 mod history;
 mod report;
 mod restore;
 mod search;
 mod slice;
+mod stop;
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 
-use api::stelepb::BackupStatusRequest;
 use cli::{Command, Failure, Flag};
 use go_compat::quote_bytes;
 use write_back::Rules;
 
 use self::advice::Advice;
-use self::cluster::Cluster;
+use self::cluster::{Cluster, MAX_BATCH_KEYS, Room, stored_bytes};
 use self::history::KeyRange;
-use self::report::{Report, check_format, counted};
+use self::report::{Counts, Report, check_format, counted};
 use self::restore::Restorer;
 use self::search::search;
 use self::slice::{Slice, Window};
+use self::stop::Stop;
 use crate::range::open_range;
 use crate::{Ctl, online};
 
@@ -37,9 +39,9 @@ const REV: Flag<i64> = Flag::int(
     0,
     "undo the deletion at this `revision` instead of the latest; with --since, stop at it",
 );
-const SINCE: Flag<i64> = Flag::int(
+const SINCE: Flag<String> = Flag::text(
     "since",
-    0,
+    "",
     "undo all deletions from this `revision` on, for keys that were deleted one by one",
 );
 const LEASED: Flag<bool> = Flag::switch(
@@ -107,28 +109,6 @@ impl Selection {
     }
 }
 
-/// Why the command has ended early.
-enum Stop {
-    Request(client::Error),
-    /// The history has no deletion since its compaction at this revision.
-    NoneSinceCompaction(i64),
-    /// The user may not read this prefix, which the checks of Kubernetes objects need.
-    Unchecked(Vec<u8>),
-    Failed(Failure),
-}
-
-impl From<client::Error> for Stop {
-    fn from(error: client::Error) -> Self {
-        Self::Request(error)
-    }
-}
-
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Self {
-        Self::Failed(error.into())
-    }
-}
-
 struct Undelete {
     selection: Selection,
     range: KeyRange,
@@ -179,9 +159,17 @@ fn selection(ctl: &Ctl<'_>) -> Result<Selection, Failure> {
 }
 
 fn window(ctl: &Ctl<'_>) -> Result<Option<Window>, Failure> {
-    let given = |flag: &Flag<i64>| ctl.call.flags.is_given(flag).then(|| ctl.flag(flag));
-    let until = given(&REV);
-    let Some(since) = given(&SINCE).or(until) else {
+    let flags = &ctl.call.flags;
+    let until = flags.is_given(&REV).then(|| ctl.flag(&REV));
+    let since = flags
+        .is_given(&SINCE)
+        .then(|| ctl.flag(&SINCE).parse::<i64>());
+    let since = since.transpose().map_err(|_| {
+        Failure::arguments(
+            "--since takes a revision, because the history has no times; --since 1 lists the revision of each deletion",
+        )
+    })?;
+    let Some(since) = since.or(until) else {
         return Ok(None);
     };
     if since < 1 {
@@ -199,31 +187,52 @@ impl Undelete {
         // This fails for a revision of the future, and soon for a cluster that is down.
         let first_contact = self.cluster.client.with_timeout(ctl.timeout());
         let present = cluster::revision(&first_contact, &self.range, named).await?;
-        let mut window = match self.window {
-            Some(window) => window,
-            None => self.find(ctl, present).await?,
-        };
+        if let Some(window) = self.window {
+            return self.undo(ctl, window).await;
+        }
+        let revision = self.find(ctl, present).await?;
+        let window = Window::at(revision);
+        let notes = self.review_earlier(revision).await?;
         self.window = Some(window);
-        let mut slice = Slice::read(&self.cluster, &self.range, window).await?;
+        self.undo(ctl, window).await?;
+        for note in notes {
+            writeln!(ctl.call.err, "Note: {note}")?;
+        }
+        Ok(())
+    }
+
+    async fn undo(&mut self, ctl: &mut Ctl<'_>, window: Window) -> Result<(), Stop> {
+        let slice = Slice::read(&self.cluster, &self.range, window).await?;
         // A watch can start at the compaction revision, but the values are one revision older.
         cluster::revision(&self.cluster.client, &self.range, window.since - 1).await?;
         let extent = slice.extent.ok_or_else(|| self.nothing_in(window))?;
-        window.until = Some(extent.last);
-        self.window = Some(window);
-        let restorer = Restorer {
-            cluster: &self.cluster,
-            rules: self.rules,
-            since: window.since,
-            applies: self.applies,
+        let window = Window {
+            until: Some(extent.last),
+            ..window
         };
-        let mut report = Report::start(ctl, extent, self.applies)?;
-        loop {
-            restorer.restore(&slice, &mut report).await?;
-            let Some(rest) = slice.rest() else { break };
-            drop(slice);
-            slice = Slice::read(&self.cluster, &rest, window).await?;
+        self.window = Some(window);
+        let command = self.advice.apply(window);
+        let mut preview = if self.applies {
+            Report::silent(ctl, extent)
+        } else {
+            Report::start(ctl, extent, false)?
+        };
+        self.pass(slice, window, &mut preview).await?;
+        let mut counts = preview.finish(&command)?;
+        self.check_room(counts).await?;
+        if self.applies {
+            // Printed in advance, it also survives SIGKILL and a lost connection to the terminal.
+            if counts.restored > MAX_BATCH_KEYS as u64 {
+                writeln!(ctl.call.err, "If this is interrupted, run: {command}")?;
+            }
+            let slice = Slice::read(&self.cluster, &self.range, window).await?;
+            let mut report = Report::start(ctl, extent, true)?;
+            if let Err(stop) = self.pass(slice, window, &mut report).await {
+                report.abandon()?;
+                return Err(stop);
+            }
+            counts = report.finish(&command)?;
         }
-        let counts = report.finish(&self.advice.apply(window.since, extent.last))?;
         if counts.too_large > 0 {
             return Err(Stop::Failed(Failure::error(format!(
                 "{} did not fit into a transaction; raise the members' --max-request-bytes, or copy \
@@ -234,8 +243,48 @@ impl Undelete {
         Ok(())
     }
 
-    /// Returns the window of the latest deletion.
-    async fn find(&self, ctl: &mut Ctl<'_>, present: i64) -> Result<Window, Stop> {
+    /// Goes through `slice` and those that follow it. It writes if the report is that of `--apply`.
+    async fn pass(
+        &self,
+        mut slice: Slice,
+        window: Window,
+        report: &mut Report,
+    ) -> Result<(), Stop> {
+        let restorer = self.restorer(window, report.applies());
+        loop {
+            restorer.restore(&slice, report).await?;
+            let Some(rest) = slice.rest() else {
+                return Ok(());
+            };
+            drop(slice);
+            slice = Slice::read(&self.cluster, &rest, window).await?;
+        }
+    }
+
+    const fn restorer(&self, window: Window, applies: bool) -> Restorer<'_> {
+        Restorer {
+            cluster: &self.cluster,
+            rules: self.rules,
+            since: window.since,
+            applies,
+        }
+    }
+
+    /// Fails if the keys of a preview would raise the NOSPACE alarm, which stops all clients' writes.
+    async fn check_room(&self, preview: Counts) -> Result<(), Stop> {
+        if preview.restored == 0 {
+            return Ok(());
+        }
+        let needed = stored_bytes(preview.restored, preview.bytes);
+        match self.cluster.room().await {
+            Some(Room::Alarm) => Err(Stop::Alarm),
+            Some(Room::Bytes(free)) if free < needed => Err(Stop::NoRoom { needed, free }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the revision of the latest deletion.
+    async fn find(&self, ctl: &mut Ctl<'_>, present: i64) -> Result<i64, Stop> {
         let found = search(&self.cluster, &self.range, self.rules, present).await?;
         let Some(latest) = found.latest else {
             return Err(match found.compacted {
@@ -263,84 +312,6 @@ impl Undelete {
             )?;
             writeln!(ctl.call.err, "{}", self.backups(ctl).await.join("\n"))?;
         }
-        Ok(Window {
-            since: revision,
-            until: Some(revision),
-        })
-    }
-
-    fn nothing_in(&self, Window { since, until }: Window) -> Stop {
-        self.nothing(&match until {
-            Some(until) if until == since => format!("at revision {since}"),
-            Some(until) => format!("in revisions {since} to {until}"),
-            None => format!("since revision {since}"),
-        })
-    }
-
-    fn nothing(&self, when: &str) -> Stop {
-        let message = format!("the cluster has {} {when}", self.selection.no_deletion());
-        let mut failure = Failure::error(message);
-        if !self.selection.is_prefix {
-            failure
-                .advice
-                .push("Hint: for a prefix, add --prefix.".to_owned());
-        }
-        Stop::Failed(failure)
-    }
-
-    async fn explain(&self, ctl: &Ctl<'_>, stop: Stop) -> Failure {
-        let (message, advice) = match stop {
-            Stop::Failed(failure) => return failure,
-            Stop::NoneSinceCompaction(revision) => (
-                format!(
-                    "the history before revision {revision} is compacted, and the rest has {}",
-                    self.selection.no_deletion()
-                ),
-                self.backups(ctl).await,
-            ),
-            Stop::Unchecked(prefix) => (
-                format!(
-                    "permission denied: the Kubernetes objects cannot be checked for conflicts without reading the prefix {}",
-                    quote_bytes(&prefix)
-                ),
-                Vec::new(),
-            ),
-            Stop::Request(error) if error.is(&api::Error::Compacted) => {
-                (error.to_string(), self.backups(ctl).await)
-            }
-            Stop::Request(error) => (error.to_string(), self.after_failure(&error)),
-        };
-        Failure {
-            advice,
-            ..Failure::error(message)
-        }
-    }
-
-    fn after_failure(&self, error: &client::Error) -> Vec<String> {
-        if error
-            .to_string()
-            .contains(api::Error::PermissionDenied.text())
-        {
-            let hint = "Hint: undelete needs permission to read the whole key range, and with --apply to write the deleted keys.";
-            return vec![hint.to_owned()];
-        }
-        match self.window {
-            Some(Window {
-                since,
-                until: Some(until),
-            }) if self.applies && !error.is(&api::Error::FutureRev) => vec![
-                "To continue, run:".to_owned(),
-                format!("  {}", self.advice.apply(since, until)),
-            ],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Returns the lines that lead to the backups. Only a Stele member names them, and only to root.
-    async fn backups(&self, ctl: &Ctl<'_>) -> Vec<String> {
-        let client = self.cluster.client.with_timeout(ctl.timeout());
-        let status = client.backup_status(BackupStatusRequest {}).await.ok();
-        let status = status.filter(|status| !status.url.is_empty());
-        self.advice.backups(status.as_ref(), self.window)
+        Ok(revision)
     }
 }

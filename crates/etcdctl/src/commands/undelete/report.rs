@@ -21,7 +21,8 @@ const ERASE_LINE: &[u8] = b"\r\x1b[K";
 
 /// What has become of a key.
 pub(super) enum Outcome {
-    WouldRestore,
+    /// With the bytes of its key and value.
+    WouldRestore(usize),
     Restored,
     AlreadyRestored,
     Written,
@@ -35,7 +36,7 @@ pub(super) enum Outcome {
 impl Outcome {
     const fn state(&self) -> &'static str {
         match self {
-            Self::WouldRestore => "WOULD_RESTORE",
+            Self::WouldRestore(_) => "WOULD_RESTORE",
             Self::Restored => "RESTORED",
             Self::AlreadyRestored => "ALREADY_RESTORED",
             _ => "LEFT_ALONE",
@@ -45,7 +46,7 @@ impl Outcome {
     /// Returns why the key is left alone.
     fn reason(&self) -> Option<String> {
         Some(printable(match self {
-            Self::WouldRestore | Self::Restored | Self::AlreadyRestored => return None,
+            Self::WouldRestore(_) | Self::Restored | Self::AlreadyRestored => return None,
             Self::Written => "it was written since",
             Self::DeletedAgain => "it was written and deleted again since",
             Self::HadLease => write_back::HAD_LEASE,
@@ -67,6 +68,8 @@ pub(super) struct Line<'a> {
 pub(super) struct Counts {
     /// The keys that have returned, or would.
     pub restored: u64,
+    /// The bytes of the keys and values that would return.
+    pub bytes: u64,
     pub already_restored: u64,
     pub left_alone: u64,
     /// Those among `left_alone` that no transaction can hold.
@@ -80,7 +83,11 @@ impl Counts {
 
     const fn add(&mut self, outcome: &Outcome) {
         match outcome {
-            Outcome::WouldRestore | Outcome::Restored => self.restored += 1,
+            Outcome::WouldRestore(bytes) => {
+                self.restored += 1;
+                self.bytes += *bytes as u64;
+            }
+            Outcome::Restored => self.restored += 1,
             Outcome::AlreadyRestored => self.already_restored += 1,
             _ => self.left_alone += 1,
         }
@@ -90,12 +97,20 @@ impl Counts {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Preview,
+    /// The preview before the writes, which shows only its progress.
+    Silent,
+    Apply,
+}
+
 pub(super) struct Report {
     out: Output,
     err: Output,
     style: Style,
     extent: Extent,
-    applies: bool,
+    mode: Mode,
     counts: Counts,
     unlisted: u64,
     progress: Option<Progress>,
@@ -131,19 +146,36 @@ impl Report {
         }
         // After an interruption, the user needs the revision.
         out.flush()?;
-        let step = if applies { "restoring" } else { "checking" };
+        let mode = if applies { Mode::Apply } else { Mode::Preview };
+        Ok(Self::new(ctl, extent, mode))
+    }
+
+    pub fn silent(ctl: &Ctl<'_>, extent: Extent) -> Self {
+        Self::new(ctl, extent, Mode::Silent)
+    }
+
+    fn new(ctl: &Ctl<'_>, extent: Extent, mode: Mode) -> Self {
+        let step = match mode {
+            Mode::Apply => "restoring",
+            Mode::Preview | Mode::Silent => "checking",
+        };
+        let err = &ctl.call.err;
         // JSON is one line, which the bar would erase.
-        let has_bar = ctl.style().format != Format::Json || !out.is_terminal();
-        Ok(Self {
-            out,
-            err: ctl.call.err.clone(),
+        let has_bar = ctl.style().format != Format::Json || !ctl.call.out.is_terminal();
+        Self {
+            out: ctl.call.out.clone(),
+            err: err.clone(),
             style: ctl.style(),
             extent,
-            applies,
+            mode,
             counts: Counts::default(),
             unlisted: 0,
-            progress: has_bar.then(|| progress(&ctl.call.err, step, count, |it| it.to_string())),
-        })
+            progress: has_bar.then(|| progress(err, step, extent.count, |it| it.to_string())),
+        }
+    }
+
+    pub fn applies(&self) -> bool {
+        self.mode == Mode::Apply
     }
 
     pub fn add(&mut self, lines: &[Line<'_>]) -> io::Result<()> {
@@ -166,6 +198,9 @@ impl Report {
     }
 
     pub fn warn(&mut self, warning: &str) -> io::Result<()> {
+        if self.mode == Mode::Silent {
+            return Ok(());
+        }
         self.erase_bar()?;
         writeln!(self.err, "Warning: {warning}")
     }
@@ -178,6 +213,9 @@ impl Report {
     }
 
     fn print(&mut self, text: &str) -> io::Result<()> {
+        if self.mode == Mode::Silent {
+            return Ok(());
+        }
         if self.out.is_terminal() {
             self.erase_bar()?;
         }
@@ -221,6 +259,18 @@ impl Report {
         )
     }
 
+    /// Says how far the writes have come. Some of those that were in flight may have succeeded too.
+    pub fn abandon(mut self) -> io::Result<()> {
+        self.erase_bar()?;
+        writeln!(
+            self.err,
+            "Stopped after {} of {}, with at least {} restored.",
+            self.counts.total(),
+            counted(self.extent.count, "deletion"),
+            counted(self.counts.restored, "key")
+        )
+    }
+
     /// Prints what follows the keys. `command` writes them back.
     pub fn finish(mut self, command: &str) -> io::Result<Counts> {
         let Counts {
@@ -252,7 +302,7 @@ impl Report {
             let more = self.unlisted;
             lines.push(format!("... and {more} more; a pipe or file gets them all"));
         }
-        let verb = if self.applies {
+        let verb = if self.applies() {
             "Restored"
         } else {
             "Would restore"
@@ -265,7 +315,7 @@ impl Report {
             parts.push(format!("{} left alone", counts.left_alone));
         }
         lines.push(format!("{}.", parts.join("; ")));
-        if !self.applies && counts.restored > 0 {
+        if !self.applies() && counts.restored > 0 {
             lines.push(format!("Nothing was written. To do so, run:\n  {command}"));
         }
         lines.join("\n") + "\n"

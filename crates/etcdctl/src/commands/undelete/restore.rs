@@ -10,10 +10,10 @@ use futures_util::{StreamExt as _, stream};
 use kube_objects::Survey;
 use write_back::{Rules, as_pair};
 
-use super::Stop;
 use super::cluster::{Cluster, MAX_BATCH_KEYS, Written, size};
 use super::report::{Line, Outcome, Report};
 use super::slice::{Deletion, Later, Slice};
+use super::stop::Stop;
 
 /// Number of batches in flight, so that their writes share the cluster's syncs.
 const CONCURRENCY: usize = 8;
@@ -26,6 +26,15 @@ pub(super) struct Restorer<'a> {
     /// The first revision of the window.
     pub since: i64,
     pub applies: bool,
+}
+
+/// What has become of the keys that one revision has deleted.
+#[derive(Default)]
+pub(super) struct Remains {
+    /// The keys that have stayed deleted, and that the rules admit.
+    pub missing: u64,
+    /// Whether a key has its old value again.
+    pub is_partly_restored: bool,
 }
 
 /// A deleted key with the pair that would return.
@@ -59,6 +68,34 @@ impl Restorer<'_> {
             error = slice.follow(self.cluster), if self.applies => Err(error.into()),
             result = self.restore_batches(slice, report) => result,
         }
+    }
+
+    /// Adds the keys of a slice to `all`, by the revision of their deletion.
+    pub async fn tally(
+        &self,
+        slice: &Slice,
+        all: &mut BTreeMap<i64, Remains>,
+    ) -> Result<(), Error> {
+        let keys: Vec<_> = slice.keys.iter().map(|(key, it)| (&key[..], it)).collect();
+        for mut batch in keys.chunks(MAX_BATCH_KEYS) {
+            while !batch.is_empty() {
+                let mut existing = Vec::new();
+                for lost in self.read_some(&mut batch).await? {
+                    let remains = all.entry(lost.deletion.revision).or_default();
+                    match lost.deletion.later.get() {
+                        _ if !self.rules.admits(&lost.before) => {}
+                        Later::Nothing => remains.missing += 1,
+                        Later::Written if !remains.is_partly_restored => existing.push(lost),
+                        Later::Written | Later::DeletedAgain => {}
+                    }
+                }
+                for line in self.compare(existing.iter().collect()).await? {
+                    let remains = all.entry(line.revision).or_default();
+                    remains.is_partly_restored |= matches!(line.outcome, Outcome::AlreadyRestored);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn restore_batches(&self, slice: &Slice, report: &mut Report) -> Result<(), Stop> {
@@ -140,6 +177,20 @@ impl Restorer<'_> {
         Ok(kv)
     }
 
+    /// Returns the revision at which Kubernetes has first marked an object, as far as the history goes.
+    async fn marked_at(&self, mut kv: KeyValue) -> Result<Option<i64>, Error> {
+        let mut marked = None;
+        while as_pair(&kv).is_terminating() && kv.mod_revision > 1 {
+            marked = Some(kv.mod_revision);
+            kv = match self.cluster.read(&kv.key, kv.mod_revision - 1).await {
+                Ok(Some(earlier)) => earlier,
+                Err(error) if !error.is(&api::Error::Compacted) => return Err(error),
+                _ => break,
+            };
+        }
+        Ok(marked.filter(|revision| *revision < self.since))
+    }
+
     /// Returns the keys that may return, and adds the others to `lines`.
     async fn screen<'s>(
         &self,
@@ -204,7 +255,8 @@ impl Restorer<'_> {
         all: impl Iterator<Item = &'l Lost<'s>>,
     ) -> Result<Vec<Line<'s>>, Error> {
         if !self.applies {
-            return Ok(all.map(|lost| lost.line(Outcome::WouldRestore)).collect());
+            let lines = all.map(|lost| lost.line(Outcome::WouldRestore(size(&lost.before))));
+            return Ok(lines.collect());
         }
         let (untouched, mut touched): (Vec<_>, Vec<_>) =
             all.partition(|lost| lost.deletion.later.get() == Later::Nothing);
@@ -243,6 +295,15 @@ impl Restorer<'_> {
         let puts = self.rules.plan(&changes, &any_cluster, survey);
         for check in puts.notes.checks() {
             report.warn(check)?;
+        }
+        let mut marks = Vec::new();
+        for lost in objects {
+            marks.extend(self.marked_at(lost.before.clone()).await?);
+        }
+        if let Some(first) = marks.iter().min() {
+            report.warn(&format!(
+                "Kubernetes began to delete at revision {first}; with --since {first}, the objects return as they were before that"
+            ))?;
         }
         for (at, harm) in puts.harmful {
             report.add(&[objects[at].line(Outcome::Conflict(harm))])?;

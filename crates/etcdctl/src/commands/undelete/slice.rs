@@ -24,6 +24,15 @@ pub(super) struct Window {
     pub until: Option<i64>,
 }
 
+impl Window {
+    pub const fn at(revision: i64) -> Self {
+        Self {
+            since: revision,
+            until: Some(revision),
+        }
+    }
+}
+
 /// The last thing that has happened to a key after its deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Later {

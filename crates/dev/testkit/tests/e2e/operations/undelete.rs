@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::{Child, ChildStdout};
 
 use client::Txn;
@@ -214,7 +215,10 @@ fn works_with(server: Server) {
     respects_leases(&site);
     let revision = site.ok("put gone 1; del gone");
     site.ok(&format!("put later 1; compaction {}", revision + 1));
-    site.fails("undelete gone", "is compacted");
+    assert!(
+        site.fails("undelete gone", "is compacted")
+            .contains("add --prefix")
+    );
     site.fails(
         &format!("undelete gone --rev {revision}"),
         "backup diff BACKUP_URL",
@@ -331,6 +335,7 @@ fn formats_and_bad_arguments() {
             "undelete a --rev 3",
             "no deletion of the key \"a\" at revision 3",
         ),
+        ("undelete a --since 10m", "takes a revision"),
         ("undelete a --since 99", "future revision"),
         ("undelete a -w table", "not supported"),
     ] {
@@ -357,16 +362,101 @@ fn a_compacted_deletion_returns_from_the_backups() {
     assert_eq!(site.pairs("app/"), "app/a 1 app/b new app/lock 3");
 }
 
+#[test]
+fn the_backups_bring_back_only_deleted_keys_with_their_last_value() {
+    let backup = Backup::directory();
+    let site = Site::with_backups(&backup);
+    let marked = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z"},
+    });
+    site.ok("put s/again old; put s/kept old; put s/pod old; put s/updated old; put s/written old");
+    let since = site.ok("del s/written");
+    site.ok("put s/written new; put s/kept new; put s/updated new; del s/updated");
+    site.ok(&format!("put s/pod {marked}; del s/pod"));
+    let until = site.ok("put s/brief new; del s/brief; del s/again");
+    let compacted = site.ok("put s/again new");
+    site.ok(&format!("compaction {compacted}; del s/again"));
+
+    let words = format!("undelete --prefix s/ --since {since} --rev {until}");
+    let output = site.paste(&site.fails(&words, "has been compacted"));
+    let listing = "DELETED   \"s/brief\"\nDELETED   \"s/pod\"\nDELETED   \"s/updated\"\nSUCCESS";
+    assert!(output.starts_with(listing), "{output}");
+    let restored = "s/brief new s/kept new s/pod old s/updated new s/written new";
+    assert_eq!(site.pairs("s/"), restored);
+    let script = site.dir.path().join("undo.sh").metadata().unwrap();
+    assert_eq!(script.mode() & 0o777, 0o600);
+
+    let notes = site.run("undelete --prefix s/").err();
+    assert!(
+        notes.contains(&format!("before revision {compacted} is compacted")),
+        "{notes}"
+    );
+    let usable = format!("--since {} --prefix", compacted + 1);
+    site.paste(&site.fails("undelete --prefix s/ --since 1", &usable));
+    assert_eq!(site.pairs("s/"), format!("s/again new {restored}"));
+}
+
+#[test]
+fn a_later_deletion_does_not_take_the_place_of_an_unfinished_one() {
+    let site = Site::stele(&[]);
+    let mistake = site.ok("put r/a 1; put r/b 2; put r/c 3; del --prefix r/");
+    site.ok("put r/job done; del r/job");
+    let notes = site.run("undelete --prefix r/").err();
+    let note = format!("3 keys missing, 3 of them at revision {mistake}.");
+    assert!(notes.contains(&note), "{notes}");
+
+    // This is what an interrupted run leaves.
+    site.ok("undelete r/a --apply");
+    site.paste(&site.fails("undelete --prefix r/ --apply", "only partly undone"));
+    assert_eq!(site.pairs("r/"), "r/a 1 r/b 2 r/c 3");
+
+    // A client that has written new values is no reason to refuse.
+    site.ok("del --prefix r/; put r/a 4; put r/d 5; del r/d; undelete --prefix r/ --apply");
+    assert_eq!(site.pairs("r/"), "r/a 4 r/d 5");
+}
+
+#[test]
+fn keys_that_do_not_fit_raise_no_alarm() {
+    let site = Site::stele(&["--quota-backend-bytes=8000000"]);
+    let put = |key: &str| {
+        site.etcdctl
+            .run_with_input(["put", key], &vec![b'v'; 100_000])
+    };
+    for number in 0..45 {
+        put(&format!("q/{number}")).ok();
+    }
+    let revision = site.ok("del --prefix q/");
+    // The status counts only what is committed to the file.
+    site.ok("defrag");
+    let warning = format!("Do not compact beyond revision {}", revision - 1);
+    for words in ["undelete --prefix q/", "undelete --prefix q/ --apply"] {
+        assert!(site.fails(words, "has room for only").contains(&warning));
+    }
+    assert_eq!(site.ok("get any"), revision);
+    assert_eq!(site.run("alarm list").ok(), "");
+
+    while put("filler").code == 0 {}
+    let advice = site.fails("undelete q/0 --apply", "database space exceeded");
+    assert!(
+        advice.contains(&warning) && advice.contains("alarm disarm"),
+        "{advice}"
+    );
+}
+
 /// More keys than a pipe and the batches in flight hold, and than one part of a watch response.
 const MANY: usize = 6000;
 
 #[test]
 fn survives_an_interruption_and_concurrent_writes() {
     let site = Site::stele(&[]);
-    site.delete_many(MANY);
+    let revision = site.delete_many(MANY);
     let (mut killed, _unread) = site.start_apply();
     killed.kill().unwrap();
-    killed.wait().unwrap();
+    let message = String::from_utf8(killed.wait_with_output().unwrap().stderr).unwrap();
+    assert!(
+        message.contains(&format!("--rev {revision} --apply")),
+        "{message}"
+    );
 
     let (mut child, mut out) = site.start_apply();
     let [written, deleted] = [MANY - 2, MANY - 1].map(many);
@@ -393,7 +483,7 @@ fn a_compaction_during_the_run_leads_to_the_backups() {
     let message = String::from_utf8(output.stderr).unwrap();
     let flags = format!("--from {} --to {revision} --prefix=many/", revision - 1);
     assert!(
-        !output.status.success() && message.contains(&flags),
+        !output.status.success() && message.contains(&flags) && message.contains("Stopped after"),
         "{message}"
     );
 }
@@ -419,7 +509,7 @@ fn kubernetes_objects_are_checked() {
     site.ok("put /registry/secrets/shop/db k8s:enc:aescbc:v1:old:data");
     namespace["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     let since = site.ok(&format!("put /registry/namespaces/shop {namespace}"));
-    site.ok("del --prefix /registry/");
+    site.ok("put /registry/services/specs/shop/plain text; del --prefix /registry/");
     service("default", "blog", 30002);
     site.ok("put /registry/secrets/default/db k8s:enc:aescbc:v1:new:data");
 
@@ -434,6 +524,11 @@ fn kubernetes_objects_are_checked() {
     site.run("--user=root:secret auth disable").ok();
     assert_eq!(site.pairs("/registry/services/specs/shop/"), "");
 
+    let warning = site.run("undelete /registry/namespaces/shop").err();
+    assert!(
+        warning.contains(&format!("with --since {since},")),
+        "{warning}"
+    );
     let words = format!("undelete --prefix /registry/ --since {since}");
     let applied = site.paste(&site.run(&words).ok());
     assert!(applied.contains("shop/admin\": node port 30002 now belongs to default/blog"));
@@ -441,7 +536,7 @@ fn kubernetes_objects_are_checked() {
         applied.contains("shop/db\": encrypted with provider aescbc, key old, which is no longer")
     );
     assert!(
-        applied.ends_with("Restored 2 keys; 2 left alone.\n"),
+        applied.ends_with("Restored 3 keys; 2 left alone.\n"),
         "{applied}"
     );
     assert!(
@@ -459,6 +554,6 @@ fn kubernetes_objects_are_checked() {
     assert!(
         forced
             .ok()
-            .ends_with("Restored 2 keys; 2 already restored.\n")
+            .ends_with("Restored 2 keys; 3 already restored.\n")
     );
 }

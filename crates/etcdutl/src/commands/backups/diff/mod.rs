@@ -1,5 +1,6 @@
 //! `etcdutl backup diff`.
 
+mod deletions;
 mod recovery;
 mod selection;
 
@@ -33,6 +34,10 @@ const TO: Flag<String> = Flag::text(
 );
 const PREFIX: Flag<Vec<u8>> = Flag::bytes("prefix", "", "Compare only the keys with this prefix");
 const KEY: Flag<Vec<u8>> = Flag::bytes("key", "", "Compare only this key");
+const DELETED: Flag<bool> = Flag::switch(
+    "deleted",
+    "Select only the keys that were deleted between the moments and never written again, each with its last value",
+);
 const EMIT_PUTS: Flag<bool> = Flag::switch(
     "emit-puts",
     "Print a shell script of etcdctl commands that gives deleted and modified keys their values of --from",
@@ -64,6 +69,7 @@ pub(super) fn command() -> Command {
     .flag(&TO)
     .flag(&PREFIX)
     .flag(&KEY)
+    .flag(&DELETED)
     .flag(&EMIT_PUTS)
     .flag(&FORCE)
     .flag(&LEASED)
@@ -138,6 +144,7 @@ fn run(call: &mut Invocation) -> Result<(), Failure> {
     let selection = Selection {
         prefix: call.flags.get(if is_exact { &KEY } else { &PREFIX }),
         is_exact,
+        only_deleted: call.flags.get(&DELETED),
         namespace: call
             .flags
             .is_given(&NAMESPACE)
@@ -178,6 +185,12 @@ fn read<T>(
         let backups = Backups::open(&source, interrupt)?;
         let at = backups.select(&[from, to])?;
         let mut history = History { backups, at };
+        let from = match from {
+            Target::Revision(revision) if call.flags.get(&DELETED) => {
+                history.not_before_start(revision)?
+            }
+            other => other,
+        };
         let moments = [history.moment(from)?, history.moment(to)?];
         work(&mut history, moments)
     })

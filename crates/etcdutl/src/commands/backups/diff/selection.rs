@@ -9,11 +9,12 @@ use write_back::as_pair;
 use crate::Error;
 use crate::backups::Backups;
 
-/// The meaning of `--prefix`, `--key` and `--namespace`.
+/// The meaning of `--prefix`, `--key`, `--deleted` and `--namespace`.
 pub(super) struct Selection {
     pub prefix: Vec<u8>,
     /// Whether `prefix` is the whole key.
     pub is_exact: bool,
+    pub only_deleted: bool,
     pub namespace: Option<String>,
 }
 
@@ -48,9 +49,16 @@ impl History<'_> {
         let mut all = loop {
             let bytes = from.bytes().saturating_add(to.bytes());
             let reader = &self.backups.reader;
-            match self.backups.track("comparing", bytes, |progress| {
-                reader.differences(from, to, &selection.prefix, with_values, progress)
-            }) {
+            let found = if selection.only_deleted {
+                let window = from.revision + 1..=to.revision;
+                let line = self.line_without_gap(&window)?;
+                self.deletions(&line, &window, selection)
+            } else {
+                self.backups.track("comparing", bytes, |progress| {
+                    reader.differences(from, to, &selection.prefix, with_values, progress)
+                })
+            };
+            match found {
                 Ok(all) => break all,
                 Err(error) => {
                     *from = self.backups.avoid(self.at, from.target(), error)?;
