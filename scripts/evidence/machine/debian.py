@@ -8,7 +8,7 @@ from .host import CACHE, block, expect, step, until
 PAGE = "operating/install.md"
 SETTINGS = "/etc/default/etcd"
 LISTEN = "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\nETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379\n"
-RELEASE_FILE = "/etc/stele/act-as-release"
+RELEASE_FILE = "/etc/stele-migration/act-as-release"
 MAIN_PID = "systemctl show --value --property=MainPID etcd"
 # systemd starts etcd.service again whenever it restarts this application.
 APPLICATION = """[Unit]
@@ -117,7 +117,7 @@ def install(artifacts: Artifacts) -> str:
         guest.reboot()
     expect_service(guest, audit, "stele")
     step("rebooted")
-    guest.run(f"apt purge stele && test ! -e {RELEASE_FILE} && ! systemctl is-active etcd")
+    guest.run(f"apt purge stele && test -e {RELEASE_FILE} && ! systemctl is-active etcd")
     guest.run(block(PAGE, "apt install ./dist"))
     expect_service(guest, audit, "stele")
     step("purged and installed again")

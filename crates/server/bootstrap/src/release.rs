@@ -78,7 +78,9 @@ fn choose(origin: Origin, peers: Reports) -> Option<Choice> {
         Origin::Before3_5 => peer.filter(|peer| peer.release < Version::V3_5),
         Origin::Since3_6 => {
             let reason = "the oldest release that may have written the log";
-            peer.or(Some(Choice::new(Version::V3_6, reason)))
+            // A newer peer may have no data, and then says nothing about this log.
+            let older = peer.filter(|peer| peer.release <= Version::V3_6);
+            older.or(Some(Choice::new(Version::V3_6, reason)))
         }
         Origin::Unknown => peer,
     }
@@ -293,7 +295,8 @@ mod tests {
             (Origin::Before3_5, None, Some(4), Some(4)),
             (Origin::Before3_5, None, Some(7), None),
             (Origin::Before3_5, None, None, None),
-            (Origin::Since3_6, None, Some(7), Some(7)),
+            (Origin::Since3_6, None, Some(7), Some(6)),
+            (Origin::Since3_6, Some(7), Some(7), Some(7)),
             (Origin::Since3_6, None, None, Some(6)),
         ] {
             let peers = Reports {

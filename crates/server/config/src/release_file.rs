@@ -9,7 +9,7 @@ use logging::{Level, Record};
 
 use crate::{Input, Origin, Settings, Value, table};
 
-const DEFAULT_PATH: &str = "/etc/stele/act-as-release";
+const DEFAULT_PATH: &str = "/etc/stele-migration/act-as-release";
 /// The variable that names another path.
 const PATH_VARIABLE: &str = "STELE_RELEASE_FILE";
 
@@ -20,7 +20,7 @@ pub(crate) fn path(variables: &[(String, String)]) -> &str {
     named.map_or(DEFAULT_PATH, |(_, value)| value)
 }
 
-/// Sets `--act-as-release` from the file at `path`, unless the option is set or there is no file.
+/// Sets `--act-as-release` from the file at `path`, unless it has a value or there is no file.
 /// Returns the record to log. A file without a usable value is an error, because a start without
 /// the value can end the rollback.
 pub(crate) fn apply(
@@ -29,7 +29,8 @@ pub(crate) fn apply(
     settings: &mut Settings,
 ) -> Result<Option<Record>, String> {
     let name = table::ACT_AS_RELEASE.name;
-    if settings.is_set(name) {
+    // A template that has no value for the option leaves it empty.
+    if !settings.text(table::ACT_AS_RELEASE).is_empty() {
         return Ok(None);
     }
     let content = match (input.read_file)(path) {

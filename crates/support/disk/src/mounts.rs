@@ -3,13 +3,27 @@
 //! The empty mount point of such a volume looks exactly like a new volume. Only `/etc/fstab` and
 //! systemd's mount units show the difference.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Component, Path, PathBuf};
 
-/// The directories with the mount units of the administrator.
-const UNIT_DIRS: [&str; 2] = ["/etc/systemd/system", "/run/systemd/system"];
+const FSTAB: &str = "/etc/fstab";
+/// The directories with mount units, in systemd's order of precedence.
+const UNIT_DIRS: [&str; 9] = [
+    "/run/systemd/transient",
+    "/run/systemd/generator.early",
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/run/systemd/generator",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+    "/run/systemd/generator.late",
+];
+/// The units that come with systemd, whether a machine uses them or not.
+const OPTIONAL_UNITS: [&str; 2] = ["tmp.mount", "var-lib-machines.mount"];
 /// Maximum number of links in a path, as in Linux.
 const MAX_LINKS: usize = 40;
 
@@ -42,21 +56,43 @@ pub fn unmounted_volumes(path: &Path) -> Vec<Volume> {
     // This comes first, because it triggers an automount.
     let path = resolve(path);
     let table = read(Path::new("/proc/self/mountinfo"));
-    let mounted = mount_points(&table);
+    let mounts: Vec<Mount<'_>> = table.lines().filter_map(Mount::parse).collect();
+    let mounted = mount_points(&mounts);
     if mounted.is_empty() {
         return Vec::new();
     }
-    let innermost = mounted.iter().filter(|point| path.starts_with(point)).max();
-    let fstab = Path::new("/etc/fstab");
-    let mut volumes = listed_volumes(&read(fstab), fstab);
+    let mut volumes = listed_volumes(&read(Path::new(FSTAB)), Path::new(FSTAB));
     volumes.extend(mount_units());
     // A mounted volume can hang, so its mount point is not resolved.
     volumes.retain(|volume| !mounted.contains(&volume.point));
+    let paths = aliases(path, &mounts);
     volumes.retain(|volume| {
         let point = resolve(&volume.point);
-        point.parent().is_some() && path.starts_with(&point) && Some(&point) > innermost
+        let should_hold = |path: &PathBuf| {
+            let innermost = mounted.iter().filter(|it| path.starts_with(it)).max();
+            path.starts_with(&point) && Some(&point) > innermost
+        };
+        point.parent().is_some() && paths.iter().any(should_hold)
     });
     volumes
+}
+
+/// Returns `path`, and the paths at which other mounts show the same file. The source of a bind mount
+/// can lie beneath a volume that is not mounted.
+fn aliases(path: PathBuf, mounts: &[Mount<'_>]) -> Vec<PathBuf> {
+    let holders = mounts.iter().filter_map(|mount| {
+        let below = path.strip_prefix(&mount.point).ok()?;
+        Some((mount, mount.root.join(below)))
+    });
+    let Some((holder, on_device)) = holders.max_by_key(|&(mount, _)| &mount.point) else {
+        return vec![path];
+    };
+    let same_device = mounts.iter().filter(|it| it.device == holder.device);
+    let paths = same_device.filter_map(|mount| {
+        let below = on_device.strip_prefix(&mount.root).ok()?;
+        Some(mount.point.join(below))
+    });
+    paths.collect()
 }
 
 /// Returns the text of a file, or an empty one if it cannot be read.
@@ -93,13 +129,13 @@ pub fn listed_volumes(table: &str, file: &Path) -> Vec<Volume> {
     let volumes = table.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
         let source = fields.next()?;
-        let point = unescape(fields.next()?);
+        let point = table_path(fields.next()?);
         let kind = fields.next().unwrap_or_default();
         let mut options = fields.next().unwrap_or_default().split(',');
         // A directory that is bound to itself has the same files without that mount.
         let is_volume = !source.starts_with('#')
             && point.is_absolute()
-            && point != unescape(source)
+            && point != table_path(source)
             && !matches!(kind, "swap" | "ignore");
         is_volume.then(|| Volume {
             point,
@@ -111,18 +147,32 @@ pub fn listed_volumes(table: &str, file: &Path) -> Vec<Volume> {
 }
 
 fn mount_units() -> impl Iterator<Item = Volume> {
+    let mut seen = BTreeSet::from(OPTIONAL_UNITS.map(OsString::from));
     let entries = UNIT_DIRS.into_iter().flat_map(std::fs::read_dir).flatten();
-    let files = entries.flatten().map(|entry| entry.path());
-    let units = files.filter(|file| file.extension().is_some_and(|end| end == "mount"));
-    units.filter_map(|file| {
-        let unit = read(&file);
+    let effective = entries
+        .flatten()
+        .filter(move |entry| seen.insert(entry.file_name()));
+    effective.filter_map(|entry| unit_volume(entry.path()))
+}
+
+/// Returns the volume of a mount unit. Its name spells the mount point, so it need not be readable.
+fn unit_volume(file: PathBuf) -> Option<Volume> {
+    let name = file.file_name()?.to_str()?.strip_suffix(".mount")?;
+    let point = unescape(&format!("/{}", name.replace('-', "/")), "\\x", 2, 16);
+    let is_masked = file.metadata().is_ok_and(|it| it.len() == 0);
+    let unit = read(&file);
+    let has_setting = |name: &str, path: &Path| {
         let mut settings = unit.lines().filter_map(|line| line.split_once('='));
-        let (_, point) = settings.rfind(|(key, _)| key.trim() == "Where")?;
-        Some(Volume {
-            point: point.trim().into(),
-            listed_in: file,
-            is_manual: false,
-        })
+        settings.any(|(key, value)| key.trim() == name && Path::new(value.trim()) == path)
+    };
+    // The unit that systemd generates from an entry outlives that entry until the next reload.
+    let repeats_fstab =
+        has_setting("SourcePath", Path::new(FSTAB)) && std::fs::File::open(FSTAB).is_ok();
+    let is_volume = !is_masked && !repeats_fstab && !has_setting("What", &point);
+    is_volume.then_some(Volume {
+        point,
+        listed_in: file,
+        is_manual: false,
     })
 }
 
@@ -145,8 +195,8 @@ impl<'a> Mount<'a> {
         let mut options = fields.last().unwrap_or_default().split(',');
         Some(Self {
             device,
-            root: unescape(root),
-            point: unescape(point),
+            root: table_path(root),
+            point: table_path(point),
             is_subvolume: options.any(|option| option.strip_prefix("subvol=") == Some(root)),
         })
     }
@@ -161,25 +211,28 @@ impl<'a> Mount<'a> {
     }
 }
 
-/// Returns the mount points of a table in mountinfo format, without the directories that are bound
-/// to themselves. systemd binds those of `StateDirectory` and `ReadWritePaths` in that way, whether
-/// their volume is mounted or not.
-fn mount_points(table: &str) -> Vec<PathBuf> {
-    let mounts: Vec<Mount<'_>> = table.lines().filter_map(Mount::parse).collect();
+/// Returns the mount points, without the directories that are bound to themselves. systemd binds those
+/// of `StateDirectory` and `ReadWritePaths` in that way, whether their volume is mounted or not.
+fn mount_points(mounts: &[Mount<'_>]) -> Vec<PathBuf> {
     let is_volume = |mount: &&Mount<'_>| !mounts.iter().any(|outer| mount.repeats(outer));
     let volumes = mounts.iter().filter(is_volume);
     volumes.map(|mount| mount.point.clone()).collect()
 }
 
 /// Decodes the octal escapes of both tables, such as `\040` for a space.
-fn unescape(field: &str) -> PathBuf {
-    let mut parts = field.split('\\');
+fn table_path(field: &str) -> PathBuf {
+    unescape(field, "\\", 3, 8)
+}
+
+/// Decodes the bytes that are written as `prefix` and `width` digits.
+fn unescape(text: &str, prefix: &str, width: usize, radix: u32) -> PathBuf {
+    let mut parts = text.split(prefix);
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
     for part in parts {
-        let digits = part.get(..3).unwrap_or_default();
-        match u8::from_str_radix(digits, 8) {
-            Ok(byte) => bytes.extend([byte].into_iter().chain(part[3..].bytes())),
-            Err(_) => bytes.extend("\\".bytes().chain(part.bytes())),
+        let (digits, rest) = part.split_at_checked(width).unwrap_or_default();
+        match u8::from_str_radix(digits, radix) {
+            Ok(byte) => bytes.extend([byte].into_iter().chain(rest.bytes())),
+            Err(_) => bytes.extend(prefix.bytes().chain(part.bytes())),
         }
     }
     OsString::from_vec(bytes).into()
@@ -198,7 +251,14 @@ mod tests {
                      5 4 8:2 /dir /a\\040b/dir rw - btrfs /dev/b rw,subvol=/\n\
                      6 4 8:2 /sub /a\\040b/sub rw - btrfs /dev/b rw,subvol=/sub\n";
         let expected = ["/", "/bound", "/a b", "/a b/sub"].map(PathBuf::from);
-        assert_eq!(mount_points(table), expected);
+        let mounts: Vec<Mount<'_>> = table.lines().filter_map(Mount::parse).collect();
+        assert_eq!(mount_points(&mounts), expected);
+    }
+
+    #[test]
+    fn the_name_of_an_unreadable_unit_spells_its_mount_point() {
+        let volume = unit_volume(r"/missing/srv-a\x2db\x20\xc3\xa4.mount".into());
+        assert_eq!(volume.unwrap().point, Path::new("/srv/a-b ä"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ flags![
         Kind::Text,
         "",
         "Minor release to act as, from '3.2' to '3.7', or 'auto' for the cluster's. The cluster version stays there, so members can return to that release.\n\
-         The default is the content of /etc/stele/act-as-release, or else the newest.",
+         The default is the content of /etc/stele-migration/act-as-release, or else the newest.",
     ),
     AUDIT_LOG = extension(
         "audit-log",

@@ -32,9 +32,11 @@ fn a_member_without_data_stops_before_it_creates_anything() {
     symlink(&volume, home.join("linked/member")).unwrap();
     // This is what `StateDirectory` and `ReadWritePaths` do.
     let sandbox = "mount --bind 'HOME/a volume' 'HOME/a volume'";
+    let bind = "mkdir HOME/bound; mount --bind 'HOME/a volume' HOME/bound";
     for (options, setup, flag) in [
         ("defaults", "", "--data-dir=HOME/a volume/etcd"),
         ("nofail", sandbox, "--data-dir=HOME/a volume"),
+        ("nofail", bind, "--data-dir=HOME/bound/etcd"),
         ("noauto", "", "--data-dir=HOME/dangling"),
         ("nofail", "", "--data-dir=HOME/linked"),
         ("nofail", "", "--wal-dir=HOME/dangling/wal"),
@@ -52,6 +54,36 @@ fn a_member_without_data_stops_before_it_creates_anything() {
         assert!(log.contains("a volume/ is not mounted"), "{log}");
         assert_eq!(fs::read_dir(&volume).unwrap().count(), 0, "{flag}");
         assert!(!server.data_dir().exists(), "{flag}");
+    }
+}
+
+#[test]
+fn a_mount_unit_counts_unless_it_is_masked_or_adds_no_volume() {
+    let home = need!(Tmpfs::mount(512));
+    let home = home.path();
+    let escaped = home.to_str().unwrap()[1..].replace('-', r"\x2d");
+    let unit = format!("'{}-data.mount'", escaped.replace('/', "-"));
+    let start = |content: &str, then: &str| {
+        let setup = format!(
+            "mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/system /run/systemd/generator
+             echo '{content}' >/run/systemd/generator/{unit}; {then}"
+        );
+        spawn(home, "", &setup, &["--data-dir=HOME/data/etcd"])
+    };
+    let mut server = start("What=/dev/missing", "");
+    assert_eq!(server.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
+    server.wait_for_log("/data is not mounted");
+
+    let mask = format!("ln -s /dev/null /run/systemd/system/{unit}");
+    for (content, then) in [
+        ("What=/dev/missing", mask.as_str()),
+        ("What=HOME/data", ""),
+        ("SourcePath=/etc/fstab", ""),
+    ] {
+        let mut server = start(content, then);
+        server.wait_ready().unwrap();
+        server.kill();
+        fs::remove_dir_all(home.join("data")).unwrap();
     }
 }
 

@@ -6,7 +6,8 @@ set -euo pipefail
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C DEBIAN_FRONTEND=noninteractive TMPDIR=/tmp
 drop_ins=/etc/systemd/system/etcd.service.d
 unit=/etc/systemd/system/etcd.service
-release_file=/etc/stele/act-as-release
+release_file=/etc/stele-migration/act-as-release
+release_bind=$drop_ins/zz-stele-release-file.conf
 
 enter_overlay() {
   [ "$$" = 1 ] && [ "$(id -u)" = 0 ] || exit 1
@@ -20,7 +21,7 @@ enter_overlay() {
   mount -t proc proc "$root/proc"
   # An etcd that is installed on this machine would change the scenario.
   [ ! -e "$root/var/lib/etcd" ] && [ ! -e "$root/usr/bin/etcd" ] && [ ! -e "$root/etc/default/etcd" ] || exit 1
-  rm -rf "$root/etc/stele"
+  rm -f "$root$release_file"
   if [ "${1:-}" = probe ]; then
     rm -rf "$root"/var/lib/apt/lists/*
     exec chroot "$root" apt-get check
@@ -46,11 +47,12 @@ Maintainer: test\nDescription: stand-in\n\n' {libc6,libgcc-s1}:"$(dpkg --print-a
   rm -r unpacked
 }
 
-# The stand-in reads no unit. The service runs the command in /test/command, and has the stop hooks in /test/hooks.
+# The stand-in reads no unit. The service runs the command in /test/command, and has the stop hooks in /test/hooks
+# and the mounts in /test/sandbox.
 install_systemctl() {
   mkdir -p /run/systemd/system /etc/systemd/system
   echo /usr/bin/etcd >command
-  touch hooks
+  touch hooks sandbox
   cat >/usr/bin/systemctl <<'END'
 #!/bin/bash
 # The main thread can be a zombie while another one still holds the ports.
@@ -78,6 +80,7 @@ case " $* " in
   *"=MainPID "*) if is_running; then cat /test/pid; else echo 0; fi ;;
   *"=ExecStart "*) echo "{ path=$(cut -d ' ' -f 1 /test/command) ; argv[]=$(cat /test/command) }" ;;
   *"=ExecStop,ExecStopPost "*) sed 's/.*/{ path=& }/' /test/hooks ;;
+  *",TemporaryFileSystem,"*) cat /test/sandbox ;;
   *" enable "*) touch /test/enabled; [[ $* != *--now* ]] || start ;;
   *" disable "*) rm -f /test/enabled; [[ $* != *--now* ]] || stop ;;
   *" try-restart "*) if is_running; then stop; start; fi ;;
@@ -163,15 +166,17 @@ replace_purge_and_roll_back() {
   bash -ec "$ROLL_BACK"
   expect_member etcd-server
   dpkg --purge stele
-  [ ! -e /etc/stele ]
+  # A copy of the program may depend on the file.
+  rm $release_file
 
   # dpkg removes the old package after it has unpacked the new one.
-  install -d -m 700 /etc/stele
-  dpkg --unpack dist/*.deb
+  (umask 077 && dpkg --unpack dist/*.deb)
+  grep -q "=-${release_file%/*}$" $release_bind
   # Another unit that wants the service can start it before the package is configured.
   systemctl start etcd
   expect_release 3.4
   dpkg --configure stele
+  [ ! -e $release_bind ]
   dpkg --purge etcd-server
   systemctl restart etcd
   expect_member stele
@@ -324,6 +329,16 @@ give_stop_hooks_their_time() {
   [ ! -e $file ]
 }
 
+show_the_release_file_in_a_sandbox() {
+  echo /etc:ro >sandbox
+  upgrade
+  [ -e $release_bind ]
+  # systemd also reports the package's own mount.
+  echo "-${release_file%/*}:${release_file%/*}:rbind" >sandbox
+  upgrade
+  [ ! -e $release_bind ]
+}
+
 leave_the_port_to_another_etcd() {
   ./etcd --data-dir /test/other >>etcd.log 2>&1 &
   retry ctl put probe other
@@ -335,7 +350,7 @@ leave_the_port_to_another_etcd() {
 
 keep_the_data_and_a_handwritten_unit() {
   dpkg --purge stele
-  [ -d '/var/lib/etcd/my data/member' ] && [ ! -e $release_file ] && [ ! -e $drop_ins ] || exit 1
+  [ -d '/var/lib/etcd/my data/member' ] && [ -e $release_file ] && [ ! -e $drop_ins ] || exit 1
   echo ExecStart=/opt/server >/lib/systemd/system/etcd.service
   # Only the script runs, because another unpacking would take long.
   control/preinst install
@@ -360,5 +375,6 @@ keep_the_release_in_an_upgrade
 finish_the_migration_for_good
 manage_only_a_service_that_runs_the_packaged_program
 give_stop_hooks_their_time
+show_the_release_file_in_a_sandbox
 leave_the_port_to_another_etcd
 keep_the_data_and_a_handwritten_unit

@@ -137,6 +137,8 @@ fn every_setting_overrides_the_file_which_applies_beside_a_configuration_file() 
     start(&mut server);
     assert_choice(&server, "3.6", "ETCD_ACT_AS_RELEASE");
 
+    // An empty value is none.
+    fs::write(&config, format!("{text}act-as-release: ''\n")).unwrap();
     server.set_env("ETCD_ACT_AS_RELEASE", "");
     server.respawn();
     assert_stops(&mut server, "act-as-release: is a directory");
