@@ -51,7 +51,7 @@ Maintainer: test\nDescription: stand-in\n\n' {libc6,libgcc-s1}:"$(dpkg --print-a
 # and the mounts in /test/sandbox.
 install_systemctl() {
   mkdir -p /run/systemd/system /etc/systemd/system
-  echo /usr/bin/etcd >command
+  echo /usr/bin/etcd >./command
   touch hooks sandbox
   cat >/usr/bin/systemctl <<'END'
 #!/bin/bash
@@ -188,7 +188,7 @@ replace_purge_and_roll_back() {
 
 # This runs only the scripts, while Debian's package is installed.
 keep_an_edited_unit_and_resume_its_server() {
-  echo ExecStart=/test/etcd | tee -a /lib/systemd/system/etcd.service | cut -d = -f 2 >command
+  echo ExecStart=/test/etcd | tee -a /lib/systemd/system/etcd.service | cut -d = -f 2 >./command
   systemctl disable --now etcd
   control/preinst install
   control/postinst configure
@@ -199,7 +199,7 @@ keep_an_edited_unit_and_resume_its_server() {
   rm $unit
   sed -i /^ExecStart/d /lib/systemd/system/etcd.service
   cp etcd-server/DEBIAN/postrm "$(dpkg-query --control-path etcd-server postrm)"
-  echo /usr/bin/etcd >command
+  echo /usr/bin/etcd >./command
   systemctl restart etcd
 }
 
@@ -286,7 +286,7 @@ finish_the_migration_for_good() {
 manage_only_a_service_that_runs_the_packaged_program() {
   touch $unit
   # Only the running process shows what a wrapper starts.
-  echo /usr/bin/nice /usr/bin/etcd >command
+  echo /usr/bin/nice /usr/bin/etcd >./command
   systemctl restart etcd
   : >calls
   upgrade
@@ -295,7 +295,7 @@ manage_only_a_service_that_runs_the_packaged_program() {
   expect_no_action
   echo ETCD_DATA_DIR=/var/lib/etcd/other >/etc/default/etcd
   for command in /test/etcd '/usr/bin/nice /test/etcd'; do
-    echo "$command" >command
+    echo "$command" >./command
     expect_no_action
     systemctl start etcd
     retry ctl put probe other
@@ -304,7 +304,7 @@ manage_only_a_service_that_runs_the_packaged_program() {
   done
   # The administrator has changed the unit, but has not restarted the service yet.
   systemctl start etcd
-  echo /usr/bin/etcd >command
+  echo /usr/bin/etcd >./command
   expect_no_action
   systemctl stop etcd
   rm $unit
