@@ -40,7 +40,7 @@ def install_package(guest: Guest) -> None:
     guest.run(block("operating/install.md", "apt install ./dist"))
     guest.wait_for("etcdctl put single member")
     guest.run("etcdctl del single")
-    guest.run("test -e /etc/stele/act-as-release")
+    guest.run("test -e /etc/stele-migration/act-as-release")
 
 
 def synchronize_clock(guest: Guest) -> None:
@@ -136,7 +136,7 @@ def checklist(artifacts: Artifacts) -> str:
     renew(guests)
     step("added a user, and renewed the certificates")
 
-    guests[0].run("dpkg --install dist/*.deb && test ! -e /etc/stele/act-as-release")
+    guests[0].run("dpkg --install dist/*.deb && test ! -e /etc/stele-migration/act-as-release")
     on_all(guests, Guest.reboot)
     expect_healthy(guests)
     wait_for(f"{as_app} get /app/color | grep -x blue")

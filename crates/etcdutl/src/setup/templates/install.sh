@@ -112,7 +112,7 @@ for file in $files; do
   mv "$config_dir/$file.staged" "$config_dir/$file"
 done
 # With this file, the package keeps a migrated cluster at the release of its data. A new cluster has no use for that.
-rm -f /etc/stele/act-as-release
+rm -f /etc/stele-migration/act-as-release
 # The settings may contain credentials.
 install -b -m 600 etcd.env "$settings"
 

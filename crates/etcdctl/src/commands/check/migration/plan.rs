@@ -28,7 +28,7 @@ pub struct Step {
 }
 
 /// The file in which the Debian package, and the manual's procedure, select `--act-as-release=auto`.
-const RELEASE_FILE: &str = "/etc/stele/act-as-release";
+const RELEASE_FILE: &str = "/etc/stele-migration/act-as-release";
 
 type Running<'a> = (&'a Member, &'a Server);
 

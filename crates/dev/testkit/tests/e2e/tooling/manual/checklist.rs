@@ -68,7 +68,7 @@ fn check(hosts: &mut Hosts) {
     assert_eq!(warnings, "");
 
     for host in 1..=3 {
-        hosts.ok(host, "test ! -e /etc/stele/act-as-release");
+        hosts.ok(host, "test ! -e /etc/stele-migration/act-as-release");
         let kept = "grep -qa kept /var/lib/etcd/default.before-*/member/wal/*.wal";
         hosts.ok(host, kept);
         let modes = hosts.ok(host, "stat -c %a /etc/etcd/*.key");

@@ -15,7 +15,7 @@ relocate() {
 ssh() (
   export ROOT=$HOME/host${1##*.}
   sleep() { :; }
-  export STELE_RELEASE_FILE=$ROOT/etc/stele/act-as-release
+  export STELE_RELEASE_FILE=$ROOT/etc/stele-migration/act-as-release
   unset "${!ETCDCTL_@}"
   export -f relocate sh install chown runuser systemctl journalctl sleep launch halt is_running run_etcd
   cd "$ROOT" && bash -c "$(relocate <<<"$2")"
@@ -49,8 +49,8 @@ start_single_member() (
   ROOT=$HOME/host$1
   unset "${!ETCDCTL_@}"
   rm -f "$ROOT/etc/default/etcd"
-  mkdir "$ROOT/etc/stele"
-  echo auto >"$ROOT/etc/stele/act-as-release"
+  mkdir "$ROOT/etc/stele-migration"
+  echo auto >"$ROOT/etc/stele-migration/act-as-release"
   local client=http://127.0.0.$1:$MANUAL_CLIENT_PORT
   launch etcd etcd --data-dir "$ROOT/var/lib/etcd/default" --listen-client-urls "$client" \
     --listen-peer-urls "http://127.0.0.$1:$MANUAL_PEER_PORT"

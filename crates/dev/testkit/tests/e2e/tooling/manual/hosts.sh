@@ -21,7 +21,7 @@ halt() {
 
 run_etcd() {
   set -a
-  export STELE_RELEASE_FILE=$ROOT/etc/stele/act-as-release
+  export STELE_RELEASE_FILE=$ROOT/etc/stele-migration/act-as-release
   # shellcheck source=/dev/null
   . "$ROOT/etc/default/etcd"
   exec "$ROOT/usr/bin/etcd"
