@@ -7,6 +7,7 @@
 mod connect;
 mod lookup;
 mod records;
+mod sockets;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

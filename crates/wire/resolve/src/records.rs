@@ -8,23 +8,23 @@
 //! unless it asks both at once and takes a public server's "no such name" for the answer. It also
 //! names every loopback address `localhost` without asking.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::config::{NameServerConfig, ResolverOpts};
 use hickory_resolver::net::xfer::{DnsHandle as _, FirstAnswer as _};
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::{DnsRequestOptions, Query};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
+use resolv_conf::{Config, ScopedIp};
+
+use crate::sockets::Sockets;
 
 const PORT: u16 = 53;
-/// How long each server is waited for in the first round. The library does not notice a closed
-/// port, and a peer whose address is being checked gives up after five seconds.
-const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often each server is asked at most, whatever `resolv.conf` says.
+const MAX_ATTEMPTS: u32 = 10;
 const NO_SUCH_HOST: &str = "no such host";
 const MISBEHAVING: &str = "server misbehaving";
 
@@ -40,9 +40,9 @@ pub struct LookupError {
 /// A resolver that queries the servers of `/etc/resolv.conf`.
 #[derive(Clone, Debug)]
 pub struct Dns {
-    /// It has at least one server.
-    config: ResolverConfig,
-    options: ResolverOpts,
+    /// There is at least one.
+    servers: Vec<SocketAddr>,
+    config: Config,
 }
 
 /// An SRV record.
@@ -65,14 +65,20 @@ impl Dns {
     /// Creates a resolver from the system's configuration. Without one, it queries localhost, as Go
     /// does.
     pub fn system() -> Self {
-        let (config, options) = read_system_conf().unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot use /etc/resolv.conf");
-            let local: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-            let servers = local.map(NameServerConfig::udp_and_tcp).into();
-            let config = ResolverConfig::from_parts(None, Vec::new(), servers);
-            (config, ResolverOpts::default())
-        });
-        Self { config, options }
+        Self::parse(&std::fs::read("/etc/resolv.conf").unwrap_or_default())
+    }
+
+    /// Ignores invalid entries. Hickory's reader discards the whole file for one search domain such
+    /// as `(none)`.
+    fn parse(file: &[u8]) -> Self {
+        let (config, _) = Config::parse_with_errors(file);
+        let address = |ip: &ScopedIp| (ip.to_string(), PORT).to_socket_addrs().ok()?.next();
+        let mut servers: Vec<_> = config.nameservers.iter().filter_map(address).collect();
+        if servers.is_empty() {
+            servers.push((Ipv4Addr::LOCALHOST, PORT).into());
+            servers.push((Ipv6Addr::LOCALHOST, PORT).into());
+        }
+        Self { servers, config }
     }
 
     /// Looks up the SRV records of a name such as `_etcd-server._tcp.example.com`, sorted by
@@ -87,7 +93,7 @@ impl Dns {
                 services.sort_by_key(|service| service.priority);
                 return Ok(services);
             }
-            error.server.set_ip(server);
+            error.server = server;
             error.cause = match answer {
                 Ok(_) => NO_SUCH_HOST.to_owned(),
                 Err(NetError::Timeout) => "i/o timeout".to_owned(),
@@ -122,7 +128,7 @@ impl Dns {
     fn error(&self, name: &str, cause: &str) -> LookupError {
         LookupError {
             name: name.to_owned(),
-            server: SocketAddr::new(self.config.name_servers[0].ip, PORT),
+            server: self.servers[0],
             cause: cause.to_owned(),
         }
     }
@@ -135,8 +141,10 @@ impl Dns {
         if name.is_fqdn() {
             return vec![name];
         }
-        let mut domains = self.config.search.clone();
-        let is_tried_first = usize::from(name.num_labels()) > self.options.ndots;
+        let search = self.config.get_last_search_or_domain();
+        let valid = search.filter_map(|domain| Name::from_str_relaxed(domain).ok());
+        let mut domains: Vec<_> = valid.collect();
+        let is_tried_first = u32::from(name.num_labels()) > self.config.ndots;
         let position = if is_tried_first { 0 } else { domains.len() };
         domains.insert(position, Name::root());
         let qualify = |domain| name.clone().append_domain(domain).ok();
@@ -144,20 +152,12 @@ impl Dns {
     }
 
     /// Returns the first server that answers with its answer, or else the last with its failure.
-    async fn ask_in_order(&self, name: Name, kind: RecordType) -> (IpAddr, Answer) {
+    async fn ask_in_order(&self, name: Name, kind: RecordType) -> (SocketAddr, Answer) {
         let query = Query::query(name, kind);
-        let servers = &self.config.name_servers;
-        let mut last = (servers[0].ip, Err(NetError::Timeout));
-        let full = self.options.timeout.max(Duration::from_secs(1));
-        // One more round makes up for the short one, if resolv.conf allows only that.
-        for round in 0..self.options.attempts.clamp(2, 10) {
-            let timeout = if round == 0 {
-                full.min(FIRST_TIMEOUT)
-            } else {
-                full
-            };
-            for server in servers {
-                last = (server.ip, self.ask(server, query.clone(), timeout).await);
+        let mut last = (self.servers[0], Err(NetError::Timeout));
+        for _ in 0..self.config.attempts.clamp(1, MAX_ATTEMPTS) {
+            for &server in &self.servers {
+                last = (server, self.ask(server, query.clone()).await);
                 if last.1.is_ok() {
                     return last;
                 }
@@ -166,14 +166,14 @@ impl Dns {
         last
     }
 
-    async fn ask(&self, server: &NameServerConfig, query: Query, timeout: Duration) -> Answer {
-        let mut options = self.options.clone();
-        options.timeout = timeout;
-        let mut request = DnsRequestOptions::default();
-        request.use_edns = options.edns0;
+    async fn ask(&self, server: SocketAddr, query: Query) -> Answer {
+        let mut options = ResolverOpts::default();
+        options.timeout = Duration::from_secs(self.config.timeout.max(1).into());
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-        let runtime = TokioRuntimeProvider::default();
-        let pool = NameServerPool::from_config([server.clone()], context, runtime);
+        let pool =
+            NameServerPool::from_config([self.protocols(server)], context, Sockets::to(server));
+        // As in Go, EDNS is always on. Without it, the library drops answers above 512 bytes.
+        let request = DnsRequestOptions::default();
         let response = pool.lookup(query, request).first_answer().await;
         match response.and_then(|response| Ok(DnsError::from_response(response)?)) {
             Ok(response) => {
@@ -183,6 +183,18 @@ impl Dns {
             Err(error) if error.is_no_records_found() => Ok(Vec::new()),
             Err(error) => Err(error),
         }
+    }
+
+    fn protocols(&self, server: SocketAddr) -> NameServerConfig {
+        let mut protocols = if self.config.use_vc {
+            NameServerConfig::tcp(server.ip())
+        } else {
+            NameServerConfig::udp_and_tcp(server.ip())
+        };
+        for connection in &mut protocols.connections {
+            connection.port = server.port();
+        }
+        protocols
     }
 }
 
@@ -209,7 +221,8 @@ pub(crate) fn pointer(record: &RData) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use hickory_resolver::Resolver;
-    use hickory_resolver::config::ServerOrderingStrategy;
+    use hickory_resolver::config::{ResolverConfig, ServerOrderingStrategy};
+    use hickory_resolver::net::runtime::TokioRuntimeProvider;
     use hickory_resolver::proto::op::{Message, ResponseCode};
     use hickory_resolver::proto::rr::Record;
     use hickory_resolver::proto::rr::rdata::SRV;
@@ -219,12 +232,14 @@ mod tests {
     use super::*;
 
     const SERVICE: &str = "_etcd-server._tcp.a.test.";
+    /// The number of SRV records in an answer, which then exceeds 512 bytes.
+    const RECORDS: u16 = 20;
+    const QUICK: &str = "options timeout:1 attempts:10";
 
-    /// Starts a server that responds with `code`, or never. A success has one SRV record.
-    async fn server(code: Option<ResponseCode>) -> NameServerConfig {
+    /// Starts a server that responds with `code` after `delay`, or never.
+    async fn slow_server(code: Option<ResponseCode>, delay: Duration) -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let mut config = NameServerConfig::udp(Ipv4Addr::LOCALHOST.into());
-        config.connections[0].port = socket.local_addr().unwrap().port();
+        let address = socket.local_addr().unwrap();
         tokio::spawn(async move {
             let mut buffer = [0; 512];
             while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
@@ -232,69 +247,112 @@ mod tests {
                 let query = Message::from_vec(&buffer[..length]).unwrap();
                 let mut response = query.into_response();
                 response.metadata.response_code = code;
-                if code == ResponseCode::NoError {
-                    let data = RData::SRV(SRV::new(0, 0, 2380, "m_1.a.test.".parse().unwrap()));
+                for port in (0..RECORDS).filter(|_| code == ResponseCode::NoError) {
+                    let data = RData::SRV(SRV::new(0, 0, port, "m_1.a.test.".parse().unwrap()));
                     response.add_answer(Record::from_rdata(SERVICE.parse().unwrap(), 60, data));
                 }
-                let response = response.to_vec().unwrap();
-                socket.send_to(&response, client).await.unwrap();
+                tokio::time::sleep(delay).await;
+                let _ = socket.send_to(&response.to_vec().unwrap(), client).await;
             }
         });
-        config
+        address
     }
 
-    fn with_servers(servers: Vec<NameServerConfig>, attempts: usize) -> Dns {
+    async fn server(code: Option<ResponseCode>) -> SocketAddr {
+        slow_server(code, Duration::ZERO).await
+    }
+
+    fn with_servers(servers: Vec<SocketAddr>, options: &str) -> Dns {
+        let config = Config::parse(options).unwrap();
+        Dns { servers, config }
+    }
+
+    /// Returns whether the library's own resolver finds the records. Once it does in all these
+    /// tests, it can take over.
+    async fn library_finds(dns: &Dns) -> bool {
         let mut options = ResolverOpts::default();
         options.timeout = Duration::from_secs(1);
-        options.attempts = attempts;
-        let config = ResolverConfig::from_parts(None, Vec::new(), servers);
-        Dns { config, options }
+        options.attempts = 0;
+        options.num_concurrent_reqs = 1;
+        options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
+        let servers = dns.servers.iter().map(|server| dns.protocols(*server));
+        let config = ResolverConfig::from_parts(None, Vec::new(), servers.collect());
+        let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
+        let library = builder.with_options(options).build().unwrap();
+        library.srv_lookup(SERVICE).await.is_ok()
     }
 
     #[tokio::test]
     async fn a_silent_or_failing_server_does_not_hide_the_next() {
         for code in [None, Some(ResponseCode::Refused)] {
             let working = server(Some(ResponseCode::NoError)).await;
-            let dns = with_servers(vec![server(code).await, working], 10);
+            let dns = with_servers(vec![server(code).await, working], QUICK);
             let found = dns.services(SERVICE).await.unwrap();
+            assert_eq!(found.len(), usize::from(RECORDS));
             assert_eq!(found[0].target, "m_1.a.test.");
-
-            // Once the library's resolver passes this, it can take over.
-            let mut options = dns.options;
-            options.attempts = 0;
-            options.num_concurrent_reqs = 1;
-            options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
-            let builder =
-                Resolver::builder_with_config(dns.config, TokioRuntimeProvider::default());
-            let library = builder.with_options(options).build().unwrap();
-            assert!(library.srv_lookup(SERVICE).await.is_err());
+            assert!(!library_finds(&dns).await);
         }
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_is_noticed() {
+        // A connected socket reserves its port, and the system refuses all other senders.
+        let closed = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = closed.local_addr().unwrap();
+        closed.connect(address).await.unwrap();
+        let mut dns = with_servers(vec![address], "options timeout:60 attempts:1");
+        let error = dns.services(SERVICE).await.unwrap_err();
+        assert_eq!(error.cause, "connection refused");
+        dns.servers.push(server(Some(ResponseCode::NoError)).await);
+        assert!(dns.services(SERVICE).await.is_ok());
+        assert!(!library_finds(&dns).await);
+    }
+
+    #[tokio::test]
+    async fn a_slow_server_gets_the_whole_timeout() {
+        let slow = slow_server(Some(ResponseCode::NoError), Duration::from_secs(3)).await;
+        let unaware = server(Some(ResponseCode::NXDomain)).await;
+        let dns = with_servers(vec![slow, unaware], "options timeout:60");
+        assert!(dns.services(SERVICE).await.is_ok());
     }
 
     #[tokio::test]
     async fn only_an_answer_means_that_there_are_no_records() {
         let address = Ipv4Addr::LOCALHOST.into();
-        let silent = with_servers(vec![server(None).await], 1);
+        let silent = with_servers(vec![server(None).await], "options timeout:1 attempts:1");
         assert_eq!(silent.pointers(address).await, None);
-        let unknown = with_servers(vec![server(Some(ResponseCode::NXDomain)).await], 10);
-        assert_eq!(unknown.pointers(address).await, Some(Vec::new()));
+        let unaware = server(Some(ResponseCode::NXDomain)).await;
+        let dns = with_servers(vec![unaware], QUICK);
+        assert_eq!(dns.pointers(address).await, Some(Vec::new()));
         assert_eq!(
-            unknown.services(SERVICE).await.unwrap_err().to_string(),
-            format!("lookup {SERVICE} on 127.0.0.1:53: no such host")
+            dns.services(SERVICE).await.unwrap_err().to_string(),
+            format!("lookup {SERVICE} on {unaware}: no such host")
         );
+    }
+
+    fn tried(dns: &Dns, name: &str) -> Vec<String> {
+        dns.candidates(name).iter().map(Name::to_ascii).collect()
     }
 
     #[test]
     fn search_order_follows_resolv_conf() {
-        let text = "nameserver 127.0.0.1\nsearch a.test b.test.\noptions ndots:2\n";
-        let (config, options) = parse_resolv_conf(text).unwrap();
-        let dns = Dns { config, options };
-        let tried = |name| Vec::from_iter(dns.candidates(name).iter().map(Name::to_ascii));
-        assert_eq!(tried("x.y"), ["x.y.a.test.", "x.y.b.test.", "x.y."]);
+        let dns = Dns::parse(b"search a.test b.test.\noptions ndots:2\n");
+        assert_eq!(tried(&dns, "x.y"), ["x.y.a.test.", "x.y.b.test.", "x.y."]);
         assert_eq!(
-            tried("_s._tcp.x"),
+            tried(&dns, "_s._tcp.x"),
             ["_s._tcp.x.", "_s._tcp.x.a.test.", "_s._tcp.x.b.test."]
         );
-        assert_eq!(tried("x.y.z."), ["x.y.z."]);
+        assert_eq!(tried(&dns, "x.y.z."), ["x.y.z."]);
+    }
+
+    #[test]
+    fn an_invalid_search_domain_leaves_the_rest_of_resolv_conf() {
+        for odd in ["(none)", "~.", ".b.test", "\"b\"", "-x.test", "10.0.0.0/8"] {
+            let file = format!("nameserver fe80::1%1\nsearch {odd} a.test\n");
+            assert!(parse_resolv_conf(&file).is_err(), "{odd}");
+            let dns = Dns::parse(file.as_bytes());
+            assert_eq!(dns.servers, ["[fe80::1%1]:53".parse().unwrap()]);
+            assert_eq!(tried(&dns, "x"), ["x.a.test.", "x."]);
+        }
     }
 }
