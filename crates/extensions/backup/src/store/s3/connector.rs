@@ -6,24 +6,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use reqwest::ClientBuilder;
 use reqwest::redirect::Policy;
+use reqwest::{Body, Client, ClientBuilder};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tower::util::MapResponseLayer;
 
 use super::guards::CheckedMetadata;
 use super::slow_down::{Patient, read_short};
+use super::unsent;
 
 /// Timeout for opening a connection, including its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum wait for a response, and for each further part of its body.
-const READ_TIMEOUT: Duration = Duration::from_mins(1);
-/// An upload gets one more second than [`READ_TIMEOUT`] per this many bytes.
-const UPLOAD_BYTES_PER_SEC: u64 = 32 << 10;
+/// A request fails when no byte has moved for this long, however long it has taken.
+const INACTIVITY_TIMEOUT: Duration = Duration::from_mins(1);
+/// A proxy may buffer a whole upload, and passes it on unseen. So an upload may be
+/// inactive for one more second per this many bytes.
+const BUFFERED_BYTES_PER_SEC: u64 = 128 << 10;
+/// An upload is handed over in chunks of this many bytes. The library buffers 16 of them.
+const CHUNK_BYTES: usize = 8 << 10;
 /// The bytes that count as transferred for the headers of a request and its response.
 const HEADER_BYTES: u64 = 1 << 10;
 
@@ -46,7 +54,7 @@ impl HttpConnector for Connector {
         let option = options.get_config_value(&ClientConfigKey::AllowHttp);
         let allows_http = self.allows_http || option.as_deref() == Some("true");
         let builder = || ClientBuilder::new().https_only(!allows_http);
-        let timed = self.timed(builder, READ_TIMEOUT);
+        let timed = self.timed(builder, INACTIVITY_TIMEOUT);
         let timed = timed.map_err(|error| object_store::Error::Generic {
             store: "S3",
             source: error.into(),
@@ -81,9 +89,10 @@ impl Connector {
         let downloads = builder().redirect(redirects).read_timeout(timeout);
         // A redirect can turn an upload into a GET, whose success would be taken for the upload's.
         let uploads = builder().redirect(Policy::none());
+        let uploads = uploads.connector_layer(MapResponseLayer::new(unsent::limit));
         Ok(Timed {
-            downloads: HttpClient::new(downloads.build()?),
-            uploads: HttpClient::new(uploads.build()?),
+            downloads: downloads.build()?,
+            uploads: uploads.build()?,
             timeout,
             transferred: Arc::clone(&self.transferred),
         })
@@ -93,11 +102,12 @@ impl Connector {
 /// Ends stalled requests, and counts the bytes of the others.
 ///
 /// The library's read timeout also runs while a request is sent, so it would end every large upload
-/// on a thin link. An upload has a deadline by its size instead.
+/// on a thin link. The library also shows no progress of an upload, without which the writer's
+/// watchdog takes a slow upload for a stalled one.
 #[derive(Debug)]
 struct Timed {
-    downloads: HttpClient,
-    uploads: HttpClient,
+    downloads: Client,
+    uploads: Client,
     timeout: Duration,
     transferred: Arc<AtomicU64>,
 }
@@ -105,26 +115,18 @@ struct Timed {
 #[async_trait]
 impl HttpService for Timed {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let sent = request.body().content_length() as u64;
-        let response = if sent == 0 {
-            self.downloads.execute(request).await?
+        let (head, body) = request.into_parts();
+        let request = http::Request::from_parts(head, body.collect().await?.to_bytes());
+        let response = if request.body().is_empty() {
+            execute(&self.downloads, request.map(Body::from)).await?
         } else {
-            let limit = self.timeout + Duration::from_secs(sent / UPLOAD_BYTES_PER_SEC);
-            let response = tokio::time::timeout(limit, self.upload(request)).await;
-            let timed_out = io::Error::from(io::ErrorKind::TimedOut);
-            response.map_err(|_| HttpError::new(HttpErrorKind::Timeout, timed_out))??
+            self.upload(request).await?
         };
         let transferred = Arc::clone(&self.transferred);
-        // The bytes of a refused upload are no progress.
-        let stored = if response.status().is_success() {
-            sent
-        } else {
-            0
-        };
-        transferred.fetch_add(HEADER_BYTES + stored, Ordering::Relaxed);
+        transferred.fetch_add(HEADER_BYTES, Ordering::Relaxed);
         Ok(response.map(|body| {
             HttpResponseBody::new(body.map_frame(move |frame| {
-                let received = frame.data_ref().map_or(0, bytes::Bytes::len);
+                let received = frame.data_ref().map_or(0, Bytes::len);
                 transferred.fetch_add(received as u64, Ordering::Relaxed);
                 frame
             }))
@@ -133,20 +135,70 @@ impl HttpService for Timed {
 }
 
 impl Timed {
-    /// Also reads the response's body, so that the deadline covers it.
-    async fn upload(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (head, body) = self.uploads.execute(request).await?.into_parts();
-        Ok(HttpResponse::from_parts(
-            head,
-            read_short(body).await.into(),
-        ))
+    /// Also reads the response's body, so that the timeout covers it.
+    async fn upload(&self, mut request: http::Request<Bytes>) -> Result<HttpResponse, HttpError> {
+        let length = request.body().len();
+        let headers = request.headers_mut();
+        headers.insert(http::header::CONTENT_LENGTH, length.into());
+        let progress = Arc::new(Notify::new());
+        let request = request.map(|content| self.counted(content, Arc::clone(&progress)));
+        let exchange = async {
+            let (head, body) = execute(&self.uploads, request).await?.into_parts();
+            let body = read_short(body).await;
+            Ok(HttpResponse::from_parts(head, body.into()))
+        };
+        let limit = self.timeout + Duration::from_secs(length as u64 / BUFFERED_BYTES_PER_SEC);
+        tokio::select! {
+            response = exchange => response,
+            error = stalled(&progress, limit) => Err(error),
+        }
     }
+
+    /// Returns a body that reports each chunk that the connection takes.
+    fn counted(&self, content: Bytes, progress: Arc<Notify>) -> Body {
+        let transferred = Arc::clone(&self.transferred);
+        let chunks = (0..content.len()).step_by(CHUNK_BYTES).map(move |start| {
+            let chunk = content.slice(start..content.len().min(start + CHUNK_BYTES));
+            transferred.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            progress.notify_one();
+            io::Result::Ok(chunk)
+        });
+        Body::wrap_stream(futures_util::stream::iter(chunks))
+    }
+}
+
+/// Returns once there has been no progress for `limit`.
+async fn stalled(progress: &Notify, limit: Duration) -> HttpError {
+    while timeout(limit, progress.notified()).await.is_ok() {}
+    let text = format!("timed out after {}s without activity", limit.as_secs());
+    HttpError::new(HttpErrorKind::Timeout, io::Error::other(text))
+}
+
+async fn execute(client: &Client, request: http::Request<Body>) -> Result<HttpResponse, HttpError> {
+    let request = request.try_into().map_err(classify)?;
+    let response = http::Response::from(client.execute(request).await.map_err(classify)?);
+    Ok(response.map(|body| HttpResponseBody::new(body.map_err(classify))))
+}
+
+/// Lets `object_store` retry after every fault of the connection. By its own rules, one response
+/// that is not HTTP would end a restore. All our requests may be repeated.
+fn classify(error: reqwest::Error) -> HttpError {
+    let kind = if error.is_builder() || error.is_redirect() {
+        HttpErrorKind::InvalidRequest
+    } else if error.is_timeout() {
+        HttpErrorKind::Timeout
+    } else {
+        HttpErrorKind::Request
+    };
+    // The URL can contain a token.
+    HttpError::new(kind, error.without_url())
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
 
@@ -178,6 +230,13 @@ mod tests {
         timeout: Duration,
         has_token: bool,
     ) -> Result<u16, HttpErrorKind> {
+        let response = client(timeout, has_token).call(request(url, bytes)).await;
+        let (head, body) = response.map_err(|error| error.kind())?.into_parts();
+        body.bytes().await.map_err(|error| error.kind())?;
+        Ok(head.status.as_u16())
+    }
+
+    fn client(timeout: Duration, has_token: bool) -> Timed {
         let connector = Connector {
             tls: tls::https_config(None).unwrap(),
             allows_http: true,
@@ -185,13 +244,51 @@ mod tests {
             transferred: Arc::default(),
         };
         let client = connector.timed(|| ClientBuilder::new().no_proxy(), timeout);
+        client.unwrap()
+    }
+
+    fn request(url: &str, bytes: usize) -> HttpRequest {
         let request = http::Request::builder().uri(url);
         let request = request.method(if bytes == 0 { "GET" } else { "PUT" });
-        let request = request.body(vec![0; bytes].into()).unwrap();
-        let response = client.unwrap().call(request).await;
-        let (head, body) = response.map_err(|error| error.kind())?.into_parts();
-        body.bytes().await.map_err(|error| error.kind())?;
-        Ok(head.status.as_u16())
+        request.body(vec![0; bytes].into()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn an_upload_counts_as_fast_as_it_is_sent() {
+        // Nobody reads from this socket.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(16 << 10).unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(1).unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let client = client(INACTIVITY_TIMEOUT, false);
+        let mut upload = client.call(request(&url, 4 << 20));
+        let counted = || client.transferred.load(Ordering::Relaxed);
+        while counted() == 0 {
+            assert!(timeout(SHORT, &mut upload).await.is_err());
+        }
+        assert!(counted() < 1 << 20, "{}", counted());
+    }
+
+    #[tokio::test]
+    async fn progress_postpones_the_timeout() {
+        let progress = Notify::new();
+        let mut stall = std::pin::pin!(stalled(&progress, SHORT));
+        for _ in 0..5 {
+            progress.notify_one();
+            assert!(stall.as_mut().now_or_never().is_none());
+            tokio::time::sleep(SHORT / 2).await;
+        }
+        assert_eq!(stall.await.kind(), HttpErrorKind::Timeout);
+    }
+
+    #[tokio::test]
+    async fn a_response_that_is_not_http_may_be_retried() {
+        for bytes in [0, 1] {
+            let url = serve(Duration::ZERO, "SSH-2.0-x\r\n\r\n".to_owned()).await;
+            let outcome = send(&url, bytes, INACTIVITY_TIMEOUT, false).await;
+            assert_eq!(outcome, Err(HttpErrorKind::Request));
+        }
     }
 
     #[tokio::test]
@@ -213,7 +310,10 @@ mod tests {
             let target = serve(Duration::ZERO, OK.to_owned()).await;
             let redirect = OK.replace("200 OK", &format!("303 See Other\r\nlocation: {target}"));
             let url = serve(Duration::ZERO, redirect).await;
-            assert_eq!(send(&url, bytes, READ_TIMEOUT, has_token).await, Ok(status));
+            assert_eq!(
+                send(&url, bytes, INACTIVITY_TIMEOUT, has_token).await,
+                Ok(status)
+            );
         }
     }
 }

@@ -7,6 +7,7 @@ mod credentials;
 mod guards;
 mod listing;
 mod slow_down;
+mod unsent;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
