@@ -37,5 +37,7 @@ const SESSION_TTL_SECS: i64 = 60;
 /// Runs `etcdctl` with the arguments of this process and returns the exit code.
 pub fn main() -> u8 {
     logging::check_client_level();
+    // It warns about skipped parts of certificate files. The other warnings are meant for members.
+    logging::print_events_of("tls::formats::pem");
     program().main()
 }

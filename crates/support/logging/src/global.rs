@@ -102,7 +102,7 @@ impl Pipeline {
 /// Also installs a panic hook that logs at level `panic` and exits with code 2, as a Go panic does.
 pub fn init() {
     IS_INSTALLED.store(true, Ordering::Relaxed);
-    if tracing::subscriber::set_global_default(LogSubscriber).is_ok() {
+    if tracing::subscriber::set_global_default(LogSubscriber::All).is_ok() {
         std::panic::set_hook(Box::new(|info| {
             emit(&panic_record(info));
             let trace = std::backtrace::Backtrace::capture();

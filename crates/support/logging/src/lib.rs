@@ -41,5 +41,6 @@ pub use output::check_outputs;
 pub use record::Record;
 pub use redact::{REDACTED, redact_login, redact_variable};
 pub use rotate::RotatingFile;
+pub use subscriber::print_events_of;
 pub use userinfo::{parse_hiding_userinfo, redact_userinfo};
 pub use value::{Hex, Json, Value};

@@ -1,6 +1,7 @@
 //! The `tracing` subscriber.
 
 use std::fmt;
+use std::io::Write as _;
 
 use tracing::field::{Field, Visit};
 use tracing::span;
@@ -8,11 +9,22 @@ use tracing::subscriber::Interest;
 use tracing::{Event, Metadata, Subscriber};
 
 use crate::caller::Caller;
-use crate::{Level, Record, Value, global};
+use crate::{Format, Level, Record, Value, global};
 
-/// Forwards `tracing` events to the logger. Spans are ignored.
+/// Renders `tracing` events. Spans are ignored.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogSubscriber;
+pub(crate) enum LogSubscriber {
+    /// Forwards events to the logger.
+    All,
+    /// Prints the events of one module to standard error.
+    Only(&'static str),
+}
+
+/// Prints the events of one module to standard error as JSON lines, in a program without a logger.
+pub fn print_events_of(module: &'static str) {
+    // A program that has a subscriber already gets them there.
+    let _ = tracing::subscriber::set_global_default(LogSubscriber::Only(module));
+}
 
 /// Third-party crates whose events are logged only at level `warn` and above.
 const THIRD_PARTY_CRATES: [&str; 12] = [
@@ -58,7 +70,11 @@ impl Subscriber for LogSubscriber {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && level_of(metadata).is_some_and(|level| level >= global::level())
+        let is_wanted = || match self {
+            Self::All => level_of(metadata).is_some_and(|level| level >= global::level()),
+            Self::Only(module) => metadata.target() == *module,
+        };
+        metadata.is_event() && is_wanted()
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -77,7 +93,14 @@ impl Subscriber for LogSubscriber {
             fields: Vec::with_capacity(metadata.fields().len()),
         };
         event.record(&mut Fields(&mut record));
-        global::emit(&record);
+        match self {
+            Self::All => global::emit(&record),
+            Self::Only(_) => {
+                let line = global::line(&record, Format::Json);
+                // A failure to write to standard error cannot be reported.
+                let _ = std::io::stderr().write_all(line.as_bytes());
+            }
+        }
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -92,7 +92,7 @@ fn trust(files: &TlsFiles, options: &ClientOptions) -> Result<TrustSource, Error
         let read = if options.strict {
             pem::strict_ca_bundle
         } else {
-            pem::certificates
+            pem::ca_bundle
         };
         Some(watch_trust(&files.trusted_ca, read, &options.observer)?)
     };

@@ -39,7 +39,7 @@ pub fn https_config(ca_bundle: Option<&str>) -> Result<ClientConfig, Error> {
 }
 
 fn load(path: &str) -> Result<TrustStore, Error> {
-    TrustStore::new(pem::certificates(path, &files::read(path)?)?, now())
+    TrustStore::new(pem::ca_bundle(path, &files::read(path)?)?, now())
 }
 
 #[derive(Debug)]

@@ -59,7 +59,12 @@ pub enum Unverified {
 impl Authorities {
     /// Loads a PEM bundle.
     pub fn from_file(path: &str) -> Result<Self, Error> {
-        TrustStore::new(pem::certificates(path, &read(path)?)?, now()).map(Self)
+        TrustStore::new(pem::ca_bundle(path, &read(path)?)?, now()).map(Self)
+    }
+
+    /// Returns whether there is no certificate.
+    pub fn is_empty(&self) -> bool {
+        self.0.certificates().is_empty()
     }
 
     /// Returns why etcd 3.7 rejects one of the CAs, if it is of a kind that only Stele accepts.

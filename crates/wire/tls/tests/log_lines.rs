@@ -102,7 +102,7 @@ async fn rejections_are_logged_with_etcd_fields() {
     for damaged in [
         pem.trim_end().repeat(2) + "\n",
         pem.replace("BEGIN", "BEGN"),
-        pem.replace("CERTIFICATE", "TRUSTED CERTIFICATE"),
+        pem.replace("CERTIFICATE", "PKCS7").replace("MII", "MIJ"),
         pem[..100].to_owned(),
     ] {
         let mut files = files.clone();
@@ -110,7 +110,7 @@ async fn rejections_are_logged_with_etcd_fields() {
         server(&files);
         let line = last_log_line(&log);
         assert!(
-            line.contains("skipped a certificate") && line.contains(&files.trusted_ca),
+            line.contains("skipped data") && line.contains(&files.trusted_ca),
             "{line}"
         );
     }

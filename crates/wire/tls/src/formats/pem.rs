@@ -4,6 +4,11 @@ use go_compat::pem::{self, Block};
 use rustls::pki_types::CertificateDer;
 
 use crate::Error;
+use crate::formats::certificate::Certificate;
+
+/// This many base64 characters in a row are data. A line of PEM has 64, and a SHA-1 digest 40.
+const MIN_ENCODED_CHARS: usize = 48;
+const BEGIN: &str = "-----BEGIN ";
 
 /// The certificates of a file, in order.
 pub(crate) type Certificates = Vec<CertificateDer<'static>>;
@@ -13,9 +18,12 @@ pub(crate) fn text(path: &str, file: &[u8]) -> Result<String, Error> {
     pem::text(file).map_err(|error| Error::Malformed(format!("{path}: {error}")))
 }
 
-/// Returns the certificates of a file, and ignores blocks of other types.
-pub(crate) fn certificates(path: &str, file: &[u8]) -> Result<Certificates, Error> {
-    select(path, file, |block| block.name == "CERTIFICATE")
+/// Reads a CA file as a member does. As in etcd, a certificate may have any label. Other blocks,
+/// with which etcd does not start, are skipped.
+pub(crate) fn ca_bundle(path: &str, file: &[u8]) -> Result<Certificates, Error> {
+    select(path, file, |block| {
+        block.name == "CERTIFICATE" || Certificate::parse(&block.der).is_ok()
+    })
 }
 
 /// Reads a CA file as etcd's tools do: every block must be a certificate, regardless of its type.
@@ -23,22 +31,49 @@ pub(crate) fn strict_ca_bundle(path: &str, file: &[u8]) -> Result<Certificates, 
     select(path, file, |_| true)
 }
 
-/// Returns the blocks that `is_wanted` accepts. A certificate that is damaged or has an unusual
-/// label only causes a warning, because etcd starts with the rest of the file.
+/// Returns the blocks that `is_wanted` accepts. Warns if the file has anything else but keys and
+/// notes. That is no error, because etcd starts with the rest of a damaged file.
 fn select(path: &str, file: &[u8], is_wanted: fn(&Block) -> bool) -> Result<Certificates, Error> {
-    let text = text(path, file)?;
-    let wanted = pem::blocks(&text).into_iter().filter(is_wanted);
-    let found: Certificates = wanted.map(|block| block.der.into()).collect();
-    // A certificate has its label twice, and either remains if the other is damaged.
-    if text.matches("CERTIFICATE-").count() > 2 * found.len() {
-        tracing::warn!(path, "skipped a certificate that is not a valid PEM block");
+    let (found, is_complete) = sort_out(&text(path, file)?, is_wanted);
+    if !is_complete {
+        tracing::warn!(path, "skipped data that is not a valid PEM certificate");
     }
     Ok(found)
 }
 
+/// Returns the wanted blocks, and whether the rest of the text is only keys and notes.
+fn sort_out(text: &str, is_wanted: fn(&Block) -> bool) -> (Certificates, bool) {
+    let mut found = Vec::new();
+    let mut is_complete = true;
+    let lines: Vec<_> = text.split(['\r', '\n']).collect();
+    // Each part has at most one block, at its start.
+    for part in lines.chunk_by(|_, next| !next.starts_with(BEGIN)) {
+        let mut rest = part.iter();
+        if let Some(block) = pem::blocks(&part.join("\n")).pop() {
+            rest.find(|line| line.starts_with("-----END "));
+            if is_wanted(&block) {
+                found.push(block.der.into());
+            } else {
+                is_complete &= block.name.ends_with("KEY") || block.name.ends_with("PARAMETERS");
+            }
+        }
+        is_complete &= rest.all(|line| is_note(line));
+    }
+    (found, is_complete)
+}
+
+/// Returns whether a line is a comment or readable text, such as OpenSSL writes above a block. A
+/// certificate in any format is not: it is either binary or in base64.
+fn is_note(line: &str) -> bool {
+    let is_binary = line.bytes().any(|byte| (1..b'\t').contains(&byte));
+    let mut words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c));
+    let is_encoded = line.contains(BEGIN) || words.any(|word| word.len() >= MIN_ENCODED_CHARS);
+    !is_binary && (!is_encoded || line.trim_start().starts_with('#'))
+}
+
 /// Returns the chain in a certificate file. Fails if it contains no certificate.
 pub(crate) fn chain(path: &str, file: &[u8]) -> Result<Certificates, Error> {
-    let chain = certificates(path, file)?;
+    let chain = select(path, file, |block| block.name == "CERTIFICATE")?;
     if !chain.is_empty() {
         return Ok(chain);
     }
@@ -147,6 +182,35 @@ mod tests {
         );
         let other = CERTIFICATE.replace("CERTIFICATE", "A B");
         assert!(error_message(chain(other.as_bytes())).ends_with("of the following types: [A B]"));
+    }
+
+    #[test]
+    fn only_keys_and_notes_are_skipped_silently() {
+        let is_silent = |rest: &str| {
+            let file = format!("{CERTIFICATE}{rest}\n{CERTIFICATE}");
+            let (found, is_complete) = super::sort_out(&file, |block| block.name == "CERTIFICATE");
+            assert_eq!(found.len(), 2, "{rest}");
+            is_complete
+        };
+        let long = CERTIFICATE.replace("AAAA", &"A".repeat(64));
+        for rest in [
+            KEY,
+            &KEY.replace("PRIVATE KEY", "EC PARAMETERS"),
+            &format!("#{}", long.replace('\n', "\n# ")),
+            "Bag Attributes\n    localKeyID: 01 00\nsubject=CN=J\u{fc}rgen\n--------",
+        ] {
+            assert!(is_silent(rest), "{rest}");
+        }
+        for rest in [
+            "0\u{fffd}\u{1}\u{2}",
+            &long.replace("-----", "\u{2014}\u{2013}"),
+            &long.replace("CERTIFICATE", "PKCS7"),
+            &long.replace('\n', " "),
+            &long.replace("BEGIN", "BEGN"),
+            &CERTIFICATE.replace("AAAA", "!"),
+        ] {
+            assert!(!is_silent(rest), "{rest}");
+        }
     }
 
     #[test]

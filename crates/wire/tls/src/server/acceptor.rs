@@ -430,7 +430,7 @@ fn trust_source(
             .client_cert_auth
             .then(|| TrustSource::System(Arc::new(TrustStore::system(now())))));
     }
-    let watched = watch_trust(&files.trusted_ca, pem::certificates, observer)?;
+    let watched = watch_trust(&files.trusted_ca, pem::ca_bundle, observer)?;
     Ok(Some(TrustSource::File(watched)))
 }
 

@@ -305,6 +305,20 @@ fn a_certificate_or_ca_that_go_rejects_prevents_the_start() {
 }
 
 #[tokio::test]
+async fn a_ca_may_have_any_label_and_follow_a_key() {
+    let dir = Dir::new();
+    let ca = Ca::new("ca");
+    let mut files = dir.pair("server", &ca.server());
+    let alice = dir.trusting("client", &ca.issue("alice", |_| {}), &ca);
+    let key = common::to_pem("PRIVATE KEY", &[0x30, 0]);
+    for label in ["TRUSTED CERTIFICATE", "X509 CERTIFICATE", "CA"] {
+        let bundle = key.clone() + &ca.pem().replace("CERTIFICATE", label);
+        files.trusted_ca = dir.put("bundle.crt", bundle);
+        handshake(&server(&files), &client(&alice)).await.identity();
+    }
+}
+
+#[tokio::test]
 async fn a_bundle_from_windows_has_every_ca_unless_it_mixes_encodings() {
     let dir = Dir::new();
     let cas = [Ca::new("first"), Ca::new("second")];

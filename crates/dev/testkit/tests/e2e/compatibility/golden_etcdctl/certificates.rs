@@ -104,3 +104,20 @@ fn invalid_tls_files_are_rejected_like_etcd() {
         5 * names.len()
     );
 }
+
+#[test]
+fn a_skipped_certificate_is_reported_on_standard_error() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let port = Port::reserve();
+    write_files(dir.path());
+    for (name, is_reported) in [("cut", true), ("several", false)] {
+        let output = Command::new(own::etcdctl())
+            .arg(format!("--endpoints=https://127.0.0.1:{}", port.number()))
+            .args(["--command-timeout=50ms", "--cacert", name, "get", "a"])
+            .current_dir(dir.path())
+            .output()
+            .expect("the client can be run");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(text.contains("skipped data"), is_reported, "{text}");
+    }
+}
