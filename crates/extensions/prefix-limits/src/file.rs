@@ -88,7 +88,11 @@ fn read_text(path: &str) -> Result<String, String> {
     }
     match encoding_rs::UTF_8.decode(&content) {
         (text, _, false) => Ok(text.into_owned()),
-        (_, encoding, true) => Err(format!("invalid {}", encoding.name())),
+        (text, encoding, true) => {
+            let valid = text.split(char::REPLACEMENT_CHARACTER).next();
+            let line = valid.unwrap_or_default().split('\n').count();
+            Err(format!("line {line}: invalid {}", encoding.name()))
+        }
     }
 }
 
