@@ -166,11 +166,11 @@ fn print(ctl: &mut Ctl<'_>, usage: &PrefixUsage) -> Result<(), Failure> {
         )?;
     }
     if usage.level.omits_children() && ctl.style().format != Format::Json {
-        let count = ctl.flag(&LIMIT);
-        writeln!(
-            ctl.call.err,
-            "Only {count} children of a prefix are shown; --limit 0 shows all."
-        )?;
+        let shown = match ctl.flag(&LIMIT) {
+            1 => "1 child of a prefix is".to_owned(),
+            count => format!("{count} children of a prefix are"),
+        };
+        writeln!(ctl.call.err, "Only {shown} shown; --limit 0 shows all.")?;
     }
     Ok(())
 }

@@ -621,7 +621,6 @@ async function editingThroughEtcdctl() {
     await page.reload();
     await see("Read-only");
     isCut = false;
-    await page.reload();
     await see("Editing on");
   });
 }

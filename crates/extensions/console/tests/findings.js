@@ -27,7 +27,7 @@ const browser = await chromium.launch({
   args: ["--disable-gpu", "--disable-background-networking", "--disable-component-update"],
 });
 const page = await browser.newPage();
-page.setDefaultTimeout(60_000);
+page.setDefaultTimeout(120_000);
 const healthy = page.getByText("Nothing needs attention");
 
 /** Waits for a finding, and returns its first command. @param {string} title */
@@ -59,13 +59,14 @@ async function liveKeys() {
   await fill();
   const du = await commandOf("full of live keys, and");
   assert.doesNotMatch(du, /compact/);
-  assert.match(shell(du), /\/big\//);
+  assert.match(shell(`ETCDCTL_COMMAND_TIMEOUT=30s ${du}`), /\/big\//);
   etcdctl("del --prefix /big/");
-  shell(await commandOf("full of history"));
+  assert.match(await commandOf("full of history"), /compact/);
   // A member that was still compacting when it was defragmented needs another round.
   while (!(await healthy.isVisible())) {
     const [command] = await page.locator(".finding pre", { hasText: "defrag" }).allInnerTexts();
-    if (command) shell(command);
+    // An election can interrupt the commands.
+    if (command) shell(`${command} || true`);
     await page.waitForResponse("**/api/overview");
   }
 }

@@ -199,6 +199,13 @@ async function checkQuorum() {
   }
 }
 
+/** `etcdctl console --edit` is read-only while the member that allows edits is away. */
+async function checkEditing() {
+  if (!session?.is_proxied || session.allows_edits) return;
+  const current = await call("session").catch(() => null);
+  if (session && current?.allows_edits) showConsole(current);
+}
+
 const theme = localStorage.getItem(THEME);
 if (theme) document.documentElement.dataset.theme = theme;
 addEventListener("hashchange", ({ oldURL }) => {
@@ -214,3 +221,4 @@ addEventListener("unauthorized", () => session && (session.is_proxied ? start() 
 takeToken();
 start();
 repeat(2000, new AbortController().signal, checkQuorum);
+repeat(5000, new AbortController().signal, checkEditing);

@@ -72,11 +72,14 @@ impl Facts {
         )
     }
 
-    /// Returns the command that shows the busiest clients of the cluster.
-    pub(crate) fn top(&self) -> Option<String> {
-        let members = self
-            .usable()
-            .filter(|member| member.reports(|it| it.is_stele));
+    /// Returns the command that shows the busiest clients of those `members` that can name them.
+    pub(crate) fn top<'a>(
+        &'a self,
+        members: impl IntoIterator<Item = &'a Member>,
+    ) -> Option<String> {
+        let members = members
+            .into_iter()
+            .filter(|member| member.reports(|it| it.is_stele) && !member.endpoint.is_empty());
         self.on_each(members, "endpoint top")
     }
 
@@ -111,9 +114,19 @@ impl Facts {
         self.on_each(other, &format!("member remove {}", self.argument(member)))
     }
 
-    /// Returns the commands that remove a member, and add a learner in its place.
+    /// Returns the commands that remove a member, and add an empty one in its place.
     pub(crate) fn replace(&self, member: &Member) -> Option<String> {
         let remove = self.remove(member).filter(|_| !member.name.is_empty())?;
+        // By default, a cluster takes one learner. A voter that has not started leaves a quorum only
+        // if there are two more.
+        let has_room = member.is_learner || self.members.iter().all(|other| !other.is_learner);
+        let role = if has_room {
+            " --learner"
+        } else if self.voters().count() >= 3 {
+            ""
+        } else {
+            return None;
+        };
         let urls = member.peer_urls.iter().map(|url| without_login(url));
         let urls = shell_word(urls.collect::<Vec<_>>().join(",").as_bytes());
         let name = shell_word(member.name.as_bytes());
@@ -121,7 +134,7 @@ impl Facts {
         let other = serving.find(|other| other.id != member.id);
         let add = self.on_each(
             other,
-            &format!("member add --learner --peer-urls={urls} -- {name}"),
+            &format!("member add{role} --peer-urls={urls} -- {name}"),
         )?;
         Some(format!("{remove} &&\n{add}"))
     }

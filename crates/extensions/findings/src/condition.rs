@@ -145,6 +145,8 @@ impl Facts {
         }
         let delay = observation.read_delay().unwrap_or_default();
         match leader.filter(|_| !observation.latest.is_leader) {
+            // The leader's slow link is also the link of each follower to it.
+            Some(leader) if leader.read_delay() >= Some(SLOW_LINK) => Duration::ZERO,
             Some(leader) => delay.saturating_sub(leader.read_delay().unwrap_or(delay)),
             None => delay,
         }

@@ -1,10 +1,22 @@
 //! Findings about the integrity of the data.
 
 use crate::words::{labels, list};
-use crate::{Facts, Finding, Kind, Member};
+use crate::{Facts, Finding, Kind, Member, Observation};
 
 const IF_OTHERS_ARE_RIGHT: &str = "If the other members have the right data, replace it. Move its \
                                    data directory aside, and start it with the settings that this prints:";
+
+impl Observation {
+    /// Returns its applied index and its revision, if it is up to date and neither has moved. Under
+    /// writes they prove nothing, because a member does not read the two at the same moment.
+    fn resting_position(&self) -> Option<(u64, i64)> {
+        let (earlier, _) = self.window()?;
+        let (applied, revision) = (self.latest.applied, self.latest.revision);
+        let is_at_rest = (earlier.applied, earlier.revision) == (applied, revision);
+        let is_known = applied > 0 && revision > 0;
+        (is_at_rest && is_known && self.can_read() == Some(true)).then_some((applied, revision))
+    }
+}
 
 impl Facts {
     pub(crate) fn data_findings(&self) -> Vec<Finding> {
@@ -35,7 +47,10 @@ impl Facts {
     fn differ(one: &Member, other: &Member) -> bool {
         let hash = |member: &Member| member.observation()?.hash;
         let by_hash = hash(one).zip(hash(other));
+        let position = |member: &Member| member.observation()?.resting_position();
+        let by_revision = position(one).zip(position(other));
         by_hash.is_some_and(|(own, theirs)| own.0 == theirs.0 && own.1 != theirs.1)
+            || by_revision.is_some_and(|(own, theirs)| own.0 == theirs.0 && own.1 != theirs.1)
             || one.reports(|it| it.integrity.differs_from.contains(&other.id))
             || other.reports(|it| it.integrity.differs_from.contains(&one.id))
     }
@@ -81,7 +96,7 @@ impl Facts {
             ),
             _ => ("The members have diverged".to_owned(), None),
         };
-        let diff = self.on_cluster("endpoint diff");
+        let diff = self.on_cluster("endpoint diff --cluster");
         if has_alarm {
             let disarm = self.on_cluster("alarm disarm");
             let named = match &outliers[..] {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::finding::redact;
-use crate::words::labels;
+use crate::words::{counted, labels};
 use crate::{Condition, Contact, Facts, Finding, Kind, Severity};
 
 /// The state of a cluster in one word.
@@ -36,6 +36,9 @@ impl Facts {
     pub fn diagnose(&self) -> Diagnosis {
         let mut findings = self.findings();
         findings.sort_by_key(|finding| (finding.severity, finding.name));
+        if self.lacks_root {
+            findings.iter_mut().for_each(Finding::ask_for_root);
+        }
         let verdict = match findings.first() {
             Some(worst) if worst.name.is_outage() => Verdict::Unavailable,
             Some(worst) if worst.severity != Severity::Note => Verdict::Degraded,
@@ -69,7 +72,7 @@ impl Facts {
         if outage.is_none() {
             all.extend(self.broken_link());
             all.extend(self.flood());
-            all.extend(self.backups());
+            self.add_backups(&mut all);
             all.extend(self.slow_watchers());
             all.extend(self.migration());
             all.extend(self.shape());
@@ -91,15 +94,32 @@ impl Facts {
         let is_cause = |it: &&mut Finding| matches!(it.name, Kind::SlowDisk | Kind::SlowLink);
         match all.iter_mut().find(is_cause) {
             Some(cause) => {
-                cause.evidence = format!("{} The leader keeps changing: {evidence}", cause.evidence);
+                cause.evidence =
+                    format!("{} The leader keeps changing: {evidence}", cause.evidence);
             }
             None => all.push(self.flapping_leader(evidence)),
+        }
+    }
+
+    /// Reports backups that are slightly late as a symptom of a slow disk, if there is one.
+    fn add_backups(&self, all: &mut Vec<Finding>) {
+        match all.iter_mut().find(|it| it.name == Kind::SlowDisk) {
+            Some(cause) if self.are_backups_merely_late() => cause.evidence += " Backups are late.",
+            _ => all.extend(self.backups()),
         }
     }
 
     fn summary(&self, worst: Option<&Finding>) -> String {
         match worst.map(|finding| finding.name) {
             Some(Kind::NoResponse) => return "no member could be reached.".to_owned(),
+            Some(Kind::NoLeader | Kind::WritesStalled)
+                if !self.has_quorum() && self.may_have_quorum_elsewhere() =>
+            {
+                let asked = labels(&self.reporting(|_| true));
+                return format!(
+                    "writes through {asked} do not succeed. The other members could not be asked, and may accept them."
+                );
+            }
             Some(kind) if kind.is_outage() => return "writes do not succeed.".to_owned(),
             _ => {}
         }
@@ -107,8 +127,7 @@ impl Facts {
         let voting = self.voters().filter(|member| self.votes(member)).count();
         let margin = match self.tolerated_failures() {
             0 => "one more failure loses the quorum".to_owned(),
-            1 => "the quorum survives 1 failure".to_owned(),
-            count => format!("the quorum survives {count} failures"),
+            count => format!("the quorum survives {}", counted(count as u64, "failure")),
         };
         format!("{voting} of {voters} voters take part, and {margin}.")
     }
@@ -141,7 +160,7 @@ impl Facts {
         let is_compared = |it: &crate::Observation| it.latest.is_stele || it.hash.is_some();
         if self.observed().count() > 1 && !self.observed().all(|(_, it)| is_compared(it)) {
             gaps.push(
-                "whether the members that run etcd have the same data; `endpoint diff` compares it"
+                "whether the members that run etcd have the same data; `endpoint diff --cluster` compares it"
                     .to_owned(),
             );
         }

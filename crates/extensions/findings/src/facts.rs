@@ -20,6 +20,10 @@ pub struct Facts {
     pub etcdctl: String,
     /// Whether commands must log in, for which they need a quorum and a voter.
     pub needs_login: bool,
+    /// Whether the user is known to lack the root role.
+    pub lacks_root: bool,
+    /// The number of keys that exist, for when [`Facts::contents`] are needed but not available.
+    pub live_keys: Option<u64>,
     /// What the database holds; see [`Facts::needs_contents`].
     pub contents: Option<Contents>,
     /// The prefix that grows the most; empty if unknown.
@@ -209,6 +213,11 @@ impl Facts {
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !member.is_learner)
+    }
+
+    /// Returns whether the members come from the member list. Otherwise there may be more.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.members.iter().all(|it| !it.peer_urls.is_empty())
     }
 
     pub(crate) fn quorum(&self) -> usize {

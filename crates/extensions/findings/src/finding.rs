@@ -47,6 +47,7 @@ pub enum Kind {
     PrefixNearlyFull,
     LimitsFileInvalid,
     NeverCompacted,
+    TooFewVoters,
     MemberError,
 
     PastElections,
@@ -147,6 +148,15 @@ impl Finding {
         let advice = advice.to_owned();
         self.otherwise = command.map(|command| Step { advice, command });
         self
+    }
+
+    /// Says in the advice that the `etcdctl` commands are meant for root.
+    pub(crate) fn ask_for_root(&mut self) {
+        let further = self.otherwise.as_ref().map_or("", |step| &step.command);
+        if self.command.contains("--endpoints=") || further.contains("--endpoints=") {
+            let advice = format!("{} Run the commands with the root role.", self.advice);
+            advice.trim_start().clone_into(&mut self.advice);
+        }
     }
 }
 

@@ -33,3 +33,4 @@ pub use load::Load;
 pub use metrics::Metrics;
 pub use report::{Certificate, Integrity, Recent, Report, SLOW_SYNC, Syncs, Totals};
 pub use space::Contents;
+pub use words::counted;

@@ -7,6 +7,7 @@ use go_compat::human_bytes;
 use serde::Serialize;
 
 use crate::commands::shell_word;
+use crate::words::counted;
 use crate::{Facts, Finding, Kind, Member, Observation};
 
 /// A member is busy from this many requests per second on.
@@ -130,13 +131,13 @@ impl Facts {
             ),
         };
         let finding = Kind::Flood.finding(&[member], title).evidence(format!(
-            "{} serves {} requests and {} per second, with {} requests in progress.",
+            "{} serves {} and {} per second, with {} in progress.",
             member.label(),
-            load.requests,
+            counted(load.requests, "request"),
             human_bytes(load.bytes),
-            observation.queue()
+            counted(observation.queue(), "request")
         ));
-        Some(finding.advice(advice).command(self.top()))
+        Some(finding.advice(advice).command(self.top([member])))
     }
 
     pub(crate) fn slow_watchers(&self) -> Option<Finding> {
@@ -156,7 +157,7 @@ impl Facts {
                 members[0].label()
             ))
             .advice("A compaction cancels those that are too far behind.");
-        Some(finding.command(self.top()))
+        Some(finding.command(self.top(members)))
     }
 }
 

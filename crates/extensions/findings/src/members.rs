@@ -1,6 +1,6 @@
 //! The finding for a member's condition, in a cluster that works without that member.
 
-use crate::words::{duration, labels};
+use crate::words::{counted, duration, labels};
 use crate::{Condition, Contact, Facts, Finding, Kind, Member, Observation, SLOW_SYNC, Severity};
 
 const IF_DATA_IS_LOST: &str = "If its data is lost, replace it, and start it with an empty data \
@@ -80,13 +80,13 @@ impl Facts {
 
     fn running_member(&self, member: &Member, observation: &Observation) -> Option<Finding> {
         let name = member.label();
-        let lag = self.lag(member).unwrap_or(0);
+        let lag = counted(self.lag(member).unwrap_or(0), "entry");
         Some(match self.condition(member) {
             Condition::NoLeader => self.cut_off(member, observation)?,
             Condition::Stuck => self.stuck(member, observation),
             Condition::SlowDisk => self.slow_disk(member, observation),
             Condition::Lagging => Kind::MemberLagging
-                .finding(&[member], format!("Member {name} is {lag} entries behind"))
+                .finding(&[member], format!("Member {name} is {lag} behind"))
                 .evidence(format!(
                     "It lacks entries that another member applied {} ago.",
                     duration(self.time_behind(observation))
@@ -95,7 +95,7 @@ impl Facts {
                     "Wait if it is catching up after a start. Otherwise check the bandwidth of its \
                      link and its CPU, and look for the clients that write the most.",
                 )
-                .command(self.top()),
+                .command(self.top(self.usable())),
             Condition::SlowLink => Kind::SlowLink
                 .finding(&[member], format!("Member {name} has a slow link to its peers"))
                 .evidence(format!(
@@ -136,7 +136,7 @@ impl Facts {
     fn stuck(&self, member: &Member, observation: &Observation) -> Finding {
         let name = member.label();
         let behind = match self.lag(member) {
-            Some(lag @ 1..) => format!(" It is {lag} entries behind."),
+            Some(lag @ 1..) => format!(" It is {} behind.", counted(lag, "entry")),
             _ => String::new(),
         };
         let stalled = observation

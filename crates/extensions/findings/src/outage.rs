@@ -1,8 +1,8 @@
 //! Findings about a cluster that serves no requests, and about its elections.
 
 use crate::facts::CONFIRMATION;
-use crate::words::{duration, labels, list};
-use crate::{Condition, Facts, Finding, Kind, Member, Observation, Report};
+use crate::words::{counted, duration, labels, list};
+use crate::{Condition, Contact, Facts, Finding, Kind, Member, Observation, Report};
 
 /// The advice of the alert `EtcdNoLeader`.
 const RECOVER: &str = "If a majority is lost for good, stop the survivors, and let etcdutl recover \
@@ -78,6 +78,15 @@ impl Facts {
             ))
     }
 
+    /// Returns whether the voters that could not be asked may have a quorum among themselves.
+    pub(crate) fn may_have_quorum_elsewhere(&self) -> bool {
+        let is_unasked = |member: &&Member| {
+            matches!(member.contact, Contact::NotAsked(_) | Contact::Unusable(_))
+        };
+        let are_unknown = !self.is_listed() && self.reports().all(|it| !it.has_metrics);
+        are_unknown || self.voters().filter(is_unasked).count() >= self.quorum()
+    }
+
     /// Explains an outage in which a majority may be running.
     fn no_leader(&self) -> Finding {
         let responding = self.reporting(|_| true);
@@ -115,14 +124,11 @@ impl Facts {
             .voters()
             .any(|it| self.condition(it) == Condition::Disconnected);
         let advice = if has_unasked {
-            format!(
-                "The other members are down, or this side is cut off from them. Add their client \
-                 URLs to --endpoints to tell which. Start those that are down. {RECOVER}"
-            )
+            "The other members are down, or this side is cut off from them. Add their client URLs \
+             to --endpoints to tell which, before you change anything."
         } else {
             "A majority runs, but they do not reach each other. Check the firewall on the peer \
              ports, DNS and the peer certificates."
-                .to_owned()
         };
         Kind::NoLeader
             .finding(
@@ -175,14 +181,16 @@ impl Facts {
             let name = member.label();
             if let Some(recent) = report.recent {
                 let count = recent.elections;
-                let evidence = format!("{name} has seen {count} elections, each within 30 s of the last.");
+                let evidence =
+                    format!("{name} has seen {count} elections, each within 30 s of the last.");
                 return (count > self.tolerated_elections()).then_some(evidence);
             }
             let count = observation.new_leaders();
             let is_flapping = count > 2 || count > 0 && self.has_history_of_elections(report);
             is_flapping.then(|| {
                 let total = report.totals.leaders;
-                format!("{name} has seen {count} leader changes during this check, and {total} since its start.")
+                let changes = counted(count, "leader change");
+                format!("{name} has seen {changes} during this check, and {total} since its start.")
             })
         })
     }

@@ -90,6 +90,8 @@ pub struct Totals {
     pub started_calls: u64,
     /// Those that have ended.
     pub ended_calls: u64,
+    /// Deleted keys.
+    pub deletions: u64,
     /// Bytes from and to clients.
     pub client_bytes: u64,
 }
@@ -338,6 +340,9 @@ impl Totals {
             leaders: metrics.count("etcd_server_leader_changes_seen_total"),
             started_calls: calls("grpc_server_started_total"),
             ended_calls: calls("grpc_server_handled_total"),
+            deletions: metrics
+                .count("etcd_mvcc_delete_total")
+                .max(metrics.count("etcd_debugging_mvcc_delete_total")),
             client_bytes: received.saturating_add(sent),
         }
     }

@@ -6,11 +6,15 @@ use api::stelepb::{LimitUsage, Usage, UsageRequest, UsageResponse};
 use go_compat::human_bytes;
 
 use crate::commands::{LONG_TIMEOUT, shell_word};
-use crate::words::{duration, labels};
+use crate::words::{counted, duration, labels};
 use crate::{Facts, Finding, Kind, Member, Report};
 
 /// The share of a quota or a prefix limit at which it is reported.
 const FULL_SHARE: f64 = 0.8;
+/// Below this share of the quota, one burst on a young cluster can look like lasting growth. A
+/// forecast then counts only if it is at most [`URGENT_SECONDS`] away.
+const FORECAST_SHARE: f64 = 0.25;
+const URGENT_SECONDS: u64 = 1800;
 /// The free space in bytes at which a mostly empty database is reported.
 const MIN_FREE_BYTES: u64 = 256 << 20;
 /// The number of revisions above which a cluster that never compacted is reported.
@@ -21,6 +25,10 @@ const KEPT_REVISIONS: i64 = 10_000;
 const MAX_DEPTH: usize = 5;
 /// The number of children that are compared in each level.
 const MAX_CHILDREN: u32 = 1000;
+
+const REMOVE_KEYS: &str = "Stop the client that adds the keys, delete those that you do not need \
+                           with `del --prefix`, and check again for the next step. Or raise \
+                           --quota-backend-bytes on all members.";
 
 /// What a database holds, as `etcdctl du` shows it.
 #[derive(Clone, Debug, Default)]
@@ -85,6 +93,9 @@ enum Filler {
     LiveKeys,
     History,
     FreePages,
+    /// Judging by the numbers of keys and revisions, since their sizes are not known.
+    ProbablyLiveKeys,
+    ProbablyHistory,
     /// Live keys or history.
     Unknown,
 }
@@ -100,6 +111,18 @@ impl Report {
 
     fn is_nearly_full(&self) -> bool {
         self.share_of_quota(self.size) >= FULL_SHARE
+    }
+
+    fn is_filling(&self) -> bool {
+        let is_credible = self.share_of_quota(self.size) >= FORECAST_SHARE
+            || self.quota_forecast <= URGENT_SECONDS;
+        self.quota_forecast > 0 && is_credible
+    }
+
+    /// Returns the number of revisions since the last compaction.
+    fn revisions(&self) -> u64 {
+        let revisions = self.revision.saturating_sub(self.compacted.unwrap_or(0));
+        revisions.max(0) as u64
     }
 
     /// Old releases do not report their free pages.
@@ -119,9 +142,8 @@ impl Report {
 impl Facts {
     /// Returns whether [`Facts::contents`] would explain a finding. Measuring them reads the whole index.
     pub fn needs_contents(&self) -> bool {
-        let is_tight = |it: &Report| {
-            it.is_nearly_full() || it.quota_forecast > 0 || it.limit_share >= FULL_SHARE
-        };
+        let is_tight =
+            |it: &Report| it.is_nearly_full() || it.is_filling() || it.limit_share >= FULL_SHARE;
         self.has_alarm("NOSPACE") || self.reports().any(is_tight)
     }
 
@@ -152,8 +174,27 @@ impl Facts {
         match measured.or(is_compacted.then_some(used)) {
             Some(live) if live > report.size / 4 * 3 || !fits(live) => Filler::LiveKeys,
             Some(live) if used.saturating_sub(live) > free || !fits(used) => Filler::History,
-            None if used > free || !fits(used) => Filler::Unknown,
+            None if used > free || !fits(used) => self.estimate_filler(report),
             _ => Filler::FreePages,
+        }
+    }
+
+    /// Compares the number of live keys with that of the overwritten and deleted ones.
+    fn estimate_filler(&self, report: &Report) -> Filler {
+        // Before the first compaction, the creation of each key is one of the revisions.
+        let overwritten = match report.compacted {
+            Some(1..) => report.revisions(),
+            _ => report.revisions().saturating_sub(report.keys),
+        };
+        let has_no_deletions = report.totals.deletions == 0;
+        let live = self.live_keys.or(has_no_deletions.then_some(report.keys));
+        let at_most_live = live.unwrap_or(report.keys);
+        let deleted = report.keys.saturating_sub(at_most_live);
+        match live {
+            _ if report.keys == 0 => Filler::Unknown,
+            _ if overwritten.saturating_add(deleted) > at_most_live => Filler::ProbablyHistory,
+            Some(_) => Filler::ProbablyLiveKeys,
+            None => Filler::Unknown,
         }
     }
 
@@ -161,13 +202,11 @@ impl Facts {
     fn breakdown(&self, report: &Report) -> String {
         let free = human_bytes(report.free());
         let Some(contents) = &self.contents else {
-            let revisions = report
-                .revision
-                .saturating_sub(report.compacted.unwrap_or(0));
             return format!(
-                "{} hold {} keys and {revisions} revisions of history, and {free} are free pages.",
+                "{} hold {} and {} of history, and {free} are free pages.",
                 human_bytes(report.used()),
-                report.keys
+                counted(self.live_keys.unwrap_or(report.keys), "key"),
+                counted(report.revisions(), "revision")
             );
         };
         let live = contents.live_pages(report.used());
@@ -205,6 +244,8 @@ impl Facts {
             Filler::LiveKeys => "live keys",
             Filler::History => "history",
             Filler::FreePages => "free pages",
+            Filler::ProbablyLiveKeys => "live keys (estimated)",
+            Filler::ProbablyHistory => "history (estimated)",
             Filler::Unknown => "live keys or history",
         };
         let finding = if has_alarm {
@@ -241,20 +282,23 @@ impl Facts {
         // The other steps must run even if a client has compacted in the meantime.
         let reclaim = compact.zip(self.shrink(&everyone));
         let reclaim = reclaim.map(|(compact, shrink)| format!("{compact}\n{shrink}"));
+        let sample = || self.on_cluster("get --prefix --keys-only --limit=20 ''");
+        let show_keys = self.du(self.largest_prefix()).or_else(sample);
         match filler {
             Filler::FreePages => finding.advice("Defragment.").command(self.shrink(full)),
             Filler::History => finding
                 .advice("Discard the history, and defragment. To prevent this, set --auto-compaction-retention on all members.")
                 .command(reclaim),
-            Filler::Unknown => finding
+            Filler::ProbablyHistory | Filler::Unknown => finding
                 .advice("Discard the history, and defragment. If that frees little, live keys fill the quota: delete some, or raise --quota-backend-bytes.")
                 .command(reclaim),
-            Filler::LiveKeys => {
-                let sample = || self.on_cluster("get --prefix --keys-only --limit=20 ''");
-                finding
-                    .advice("A compaction alone does not help. Stop the client that adds the keys, delete those that you do not need with `del --prefix`, and check again for the next step. Or raise --quota-backend-bytes on all members.")
-                    .command(self.du(self.largest_prefix()).or_else(sample))
-            }
+            Filler::LiveKeys => finding
+                .advice(format!("A compaction alone does not help. {REMOVE_KEYS}"))
+                .command(show_keys),
+            Filler::ProbablyLiveKeys => finding
+                .advice(REMOVE_KEYS)
+                .command(show_keys)
+                .otherwise("A compaction helps only if large values were overwritten or deleted since the last one. If so:", reclaim),
         }
     }
 
@@ -285,7 +329,7 @@ impl Facts {
     }
 
     fn forecast(&self) -> Option<Finding> {
-        let growing = self.reporting(|report| report.quota_forecast > 0);
+        let growing = self.reporting(Report::is_filling);
         let reports = growing.iter().filter_map(|member| member.report());
         let report = reports.min_by_key(|report| report.quota_forecast)?;
         let left = duration(Duration::from_secs(report.quota_forecast));

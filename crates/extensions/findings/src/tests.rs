@@ -117,6 +117,28 @@ impl Facts {
         self.members[number - 1].contact = Contact::Responds(Box::new(observation));
     }
 
+    /// Adds members like `m3`, until there are `count`.
+    fn grow(&mut self, count: u64, is_learner: bool) {
+        for id in 4..=count {
+            let mut member = self.members[2].clone();
+            (member.id, member.name, member.is_learner) = (id, format!("m{id}"), is_learner);
+            self.members.push(member);
+            self.set(&[id as usize], |it| it.id = id);
+        }
+        let all = Vec::from_iter(1..=count as usize);
+        self.set(&all, |it| {
+            it.peers = (1..=count).map(|id| (id, true)).collect()
+        });
+    }
+
+    /// Fills the quota of a cluster whose contents cannot be measured.
+    fn fill_unmeasured(&mut self, keys: u64, compacted: i64, revision: i64) {
+        self.fill(990, None);
+        self.set(ALL, |it| {
+            (it.keys, it.compacted, it.revision) = (keys, Some(compacted), revision)
+        });
+    }
+
     fn errors(&mut self, number: usize, errors: &[&str]) {
         let mut parsed = Report::default();
         parsed.add_status(&StatusResponse {
@@ -187,6 +209,9 @@ const CASES: &[Case] = &[
     // Members
     (|f| f.disconnect(3, Contact::Refused), &[K::MemberDown], "One more failure loses the quorum"),
     (|f| f.disconnect(3, Contact::Refused), &[K::MemberDown], "member add --learner --peer-urls=http://m3:2380 -- m3"),
+    (|f| { f.grow(4, true); f.disconnect(3, Contact::Refused) }, &[K::MemberDown, K::Learner], "member add --peer-urls=http://m3:2380 -- m3"),
+    (|f| { f.grow(4, true); f.disconnect(4, Contact::Refused) }, &[K::MemberDown], "member add --learner"),
+    (|f| { f.lacks_root = true; f.disconnect(3, Contact::Refused) }, &[K::MemberDown], "with the root role"),
     (|f| f.disconnect(3, Contact::Silent), &[K::MemberSilent], "m3 is silent"),
     (|f| f.members[2].contact = Contact::Accepts, &[K::MemberHungOrStarting], "hung or starting"),
     (|f| f.members[2].contact = Contact::Refused, &[K::MemberUnreachable], "m3"),
@@ -217,11 +242,12 @@ const CASES: &[Case] = &[
     (|f| { f.run_etcd(); f.set(ALL, |it| (it.totals.syncs, it.totals.leaders) = (SLOW, 50)) }, &[], ""),
     (|f| f.of(3).reads = vec![Some(Duration::from_millis(300)); 3], &[K::SlowLink], "m3"),
     (|f| for n in 1..=3 { f.of(n).reads = vec![Some(Duration::from_millis(if n == 1 { 300 } else { 301 })); 3] }, &[K::SlowLink], "move-leader"),
+    (|f| for n in 1..=3 { f.of(n).reads = vec![Some(Duration::from_millis(if n == 1 { 400 } else { 800 })); 3] }, &[K::SlowLink], "m1 has a slow link"),
     (|f| f.of(3).reads.push(Some(Duration::from_secs(1))), &[], ""),
     (|f| f.recent(2).elections = 3, &[], ""),
     (|f| f.recent(2).elections = 4, &[K::LeaderFlapping], "4 elections"),
     (|f| { f.run_etcd(); f.set(&[2], |it| (it.totals.leaders, it.started) = (9, NOW - 60)) }, &[K::PastElections], "9 leaders"),
-    (|f| { f.run_etcd(); f.set(&[2], |it| (it.totals.leaders, it.started) = (9, NOW - 60)); f.of(2).latest.totals.leaders += 1 }, &[K::LeaderFlapping], "m2"),
+    (|f| { f.run_etcd(); f.set(&[2], |it| (it.totals.leaders, it.started) = (9, NOW - 60)); f.of(2).latest.totals.leaders += 1 }, &[K::LeaderFlapping], "m2 has seen 1 leader change during"),
     (|f| f.of(1).clock = Some(clock(90)), &[K::ClockSkew], "member m1"),
     (|f| for n in 1..=3 { f.of(n).clock = Some(clock(90)) }, &[], ""),
     // Space. The live keys have only half the size of the quota, but their pages fill it.
@@ -231,9 +257,16 @@ const CASES: &[Case] = &[
     (|f| f.fill(100, Some((50, 5))), &[K::NoSpace], "full of free pages"),
     (|f| f.fill(990, None), &[K::NoSpace], "full of live keys or history"),
     (|f| { f.fill(990, None); f.set(ALL, |it| it.compacted = Some(7)) }, &[K::NoSpace], "full of live keys,"),
+    (|f| f.fill_unmeasured(100, 0, 140), &[K::NoSpace], "full of live keys (estimated)"),
+    (|f| f.fill_unmeasured(100, 900, 910), &[K::NoSpace], "full of live keys (estimated)"),
+    (|f| f.fill_unmeasured(30, 0, 140), &[K::NoSpace], "full of history (estimated)"),
+    (|f| { f.fill_unmeasured(100, 900, 901); f.live_keys = Some(30) }, &[K::NoSpace], "full of history (estimated)"),
+    (|f| { f.fill_unmeasured(100, 900, 901); f.set(ALL, |it| it.totals.deletions = 70) }, &[K::NoSpace], "full of live keys or history"),
     (|f| f.errors(1, &["memberID:1 alarm:NOSPACE"]), &[K::NoSpace], "alarm disarm"),
     (|f| f.set(&[3], |it| it.size = 900), &[K::QuotaNearlyFull], "--endpoints=http://m3 defrag"),
     (|f| f.set(&[3], |it| it.quota_forecast = 600), &[K::QuotaFilling], "10 min"),
+    (|f| f.set(&[3], |it| it.quota_forecast = 5000), &[], ""),
+    (|f| f.set(&[3], |it| (it.size, it.quota_forecast) = (500, 5000)), &[K::QuotaFilling], "83 min"),
     (|f| f.set(&[2], |it| (it.size, it.quota) = (1 << 30, 8 << 30)), &[K::MostlyEmpty], "http://m2 defrag"),
     (|f| f.set(ALL, |it| it.revision = 2_000_000), &[K::NeverCompacted], "compact 1990000"),
     (|f| f.limits.push(LimitUsage { prefix: "/a/".into(), keys: 9, max_keys: 10, ..LimitUsage::default() }), &[K::PrefixNearlyFull], "/a/ is at 90%"),
@@ -243,23 +276,31 @@ const CASES: &[Case] = &[
     (|f| for n in 1..=2 { f.errors(n, &["members have diverged: this one has x, but 3 has y"]) }, &[K::Diverged], "member remove m3"),
     (|f| { f.run_etcd(); for n in 1..=3 { f.of(n).hash = Some((0, u32::from(n == 2))) } }, &[K::Diverged], "m2 has diverged"),
     (|f| { f.run_etcd(); for n in 1..=3 { f.of(n).hash = Some((n as i64, n as u32)) } }, &[], ""),
-    (|f| f.errors(1, &["memberID:2 alarm:CORRUPT"]), &[K::CorruptAlarm], "endpoint diff"),
+    (|f| f.errors(1, &["memberID:2 alarm:CORRUPT"]), &[K::CorruptAlarm], "endpoint diff --cluster"),
+    (|f| { f.run_etcd(); f.set(&[3], |it| it.revision = 4) }, &[K::Diverged], "m3 has diverged"),
+    (|f| { f.run_etcd(); f.of(3).latest.revision = 8 }, &[], ""),
     (|f| f.errors(1, &["unrepaired corrupt records: 1"]), &[K::CorruptData], "--endpoints=http://m2 member remove m1"),
     (|f| { f.disconnect(3, Contact::Refused); f.errors(1, &["member 3 shut down on corruption: why"]) }, &[K::CorruptData], "member remove m3"),
     (|f| f.errors(1, &["the cluster is split: at x"]), &[K::ClusterSplit], "m1"),
     (|f| f.errors(1, &["something new"]), &[K::MemberError], "something new"),
     // Clients and upkeep
     (|f| f.serve(20_000, 100, 90), &[K::Flood], "10.0.0.9"),
+    (|f| f.serve(20_000, 100, 90), &[K::Flood], "--endpoints=http://m1 endpoint top"),
     (|f| f.serve(20_000, 100, 30), &[], ""),
     (|f| f.serve(20_000, 8, 90), &[], ""),
     (|f| f.set(&[1], |it| it.slow_watchers = 1), &[K::SlowWatchers], "endpoint top"),
     (|f| f.set(ALL, |it| _ = it.backup_problems.insert("overdue".into())), &[K::BackupsStale], "backup now"),
+    (|f| { f.recent(1).syncs = SLOW; f.set(ALL, |it| (it.backup_problems, it.backup_age) = (["overdue".into()].into(), Some(5))) }, &[K::SlowDisk], "Backups are late"),
+    (|f| { f.recent(1).syncs = SLOW; f.set(ALL, |it| (it.backup_problems, it.backup_age) = (["overdue".into()].into(), Some(9000))) }, &[K::SlowDisk, K::BackupsStale], ""),
     (|f| f.backup_error.push_str("keys differ"), &[K::BackupProblem], "keys differ"),
     (|f| for n in 1..=3 { f.expire(n, 5 * SECONDS_PER_DAY) }, &[K::CertificateExpiring], "m1, m2 and m3 expires in 5 days"),
     (|f| f.set(&[3], |it| it.is_stele = false), &[K::MigrationUnfinished], "etcd still runs on m3"),
-    (|f| f.set(ALL, |it| it.version = "3.5.0".into()), &[K::MigrationUnfinished], "rm /etc/stele/act-as-release"),
-    (|f| f.members[2].is_learner = true, &[K::Learner], "member promote m3"),
-    (|f| f.members.truncate(2), &[K::EvenVoters], ""),
+    (|f| f.set(ALL, |it| it.version = "3.5.0".into()), &[K::MigrationUnfinished], "rm /etc/stele-migration/act-as-release"),
+    (|f| f.members[2].is_learner = true, &[K::TooFewVoters], "member promote m3"),
+    (|f| { f.members[2].is_learner = true; f.disconnect(3, Contact::Unstarted) }, &[K::MemberUnstarted], ""),
+    (|f| f.members.truncate(2), &[K::TooFewVoters], "2 voters"),
+    (|f| f.grow(4, true), &[K::Learner], "member promote m4"),
+    (|f| f.grow(4, false), &[K::EvenVoters], "4 voters"),
     (|f| f.members.truncate(1), &[K::SingleMember], ""),
     // Two causes
     (|f| { f.disconnect(3, Contact::Refused); f.set(&[2], |it| it.applied = 1); for n in 1..=2 { f.of(n).reads.push(None) } }, &[K::WritesStalled, K::MemberDown, K::MemberStuck], "m2 is stuck"),
@@ -300,6 +341,18 @@ fn no_member_is_removed_while_another_is_out_of_order() {
     facts.disconnect(3, Contact::Refused);
     let findings = facts.diagnose().findings;
     assert!(!format!("{findings:?}").contains("member remove m1"));
+}
+
+#[test]
+fn a_member_that_is_cut_off_does_not_speak_for_those_that_were_not_asked() {
+    let mut facts = healthy();
+    facts.isolate(1);
+    for number in 2..=3 {
+        facts.disconnect(number, Contact::NotAsked("why".into()));
+    }
+    let diagnosis = facts.diagnose();
+    assert!(diagnosis.summary.starts_with("writes through m1 do not"));
+    assert!(!format!("{diagnosis:?}").contains("recover"));
 }
 
 #[test]

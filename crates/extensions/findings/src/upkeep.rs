@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::commands::shell_word;
 use crate::report::release_of;
-use crate::words::{duration, labels, list};
+use crate::words::{counted, duration, labels, list};
 use crate::{Certificate, Condition, Facts, Finding, Kind, Member, Severity};
 
 pub(crate) const SECONDS_PER_DAY: i64 = 86_400;
@@ -50,6 +50,16 @@ impl Facts {
             finding.severity = Severity::Critical;
         }
         Some(finding)
+    }
+
+    /// Returns whether the only problem of the backups is that the newest is slightly too old.
+    pub(crate) fn are_backups_merely_late(&self) -> bool {
+        const MAX_AGE_SECONDS: u64 = 60;
+        let problems = || self.reports().flat_map(|it| &it.backup_problems);
+        let age = self.reports().filter_map(|it| it.backup_age).min();
+        problems().next().is_some()
+            && problems().all(|reason| reason == "overdue")
+            && age.is_some_and(|age| age <= MAX_AGE_SECONDS)
     }
 
     pub(crate) fn backups(&self) -> Option<Finding> {
@@ -133,16 +143,46 @@ impl Facts {
             let version = &acting.first()?.report()?.version;
             about(&acting)
                 .evidence(format!("Stele acts as etcd {version} on {}, which keeps a rollback possible.", labels(&acting)))
-                .advice("When you no longer need that, run `rm /etc/stele/act-as-release` on each member, or remove --act-as-release, and restart them one at a time.")
+                .advice("When you no longer need that, run `rm /etc/stele-migration/act-as-release` on each member, or remove --act-as-release, and restart them one at a time.")
         };
         Some(finding.command(self.on_cluster("check migration")))
     }
 
-    /// Returns the notes on learners and on the number of voters.
+    /// Returns the findings on learners and on the number of voters.
     pub(crate) fn shape(&self) -> Vec<Finding> {
-        let is_ready =
-            |member: &&Member| member.is_learner && self.condition(member) == Condition::Ok;
-        let learners = self.members.iter().filter(is_ready).map(|learner| {
+        let learners = || self.members.iter().filter(|member| member.is_learner);
+        let mut ready = learners().filter(|learner| self.condition(learner) == Condition::Ok);
+        let promote = |learner: &Member| {
+            self.on_cluster(&format!("member promote {}", self.argument(learner)))
+        };
+        let voters = self.voters().count();
+        let title = format!("The cluster has {}", counted(voters as u64, "voter"));
+        if self.is_listed() && self.members.len() == 1 {
+            let finding = Kind::SingleMember.finding(&[], "The cluster has a single member");
+            return vec![finding.evidence("It survives no failure.")];
+        }
+        if self.is_listed() && voters < 3 {
+            let finding = Kind::TooFewVoters
+                .finding(&[], title)
+                .evidence("One more failure loses the quorum.");
+            return match ready.next() {
+                Some(learner) => vec![
+                    finding
+                        .advice(format!("Promote the learner {}.", learner.label()))
+                        .command(promote(learner)),
+                ],
+                // That learner's own finding has the next step.
+                None if learners().any(|it| self.member_finding(it).is_some()) => Vec::new(),
+                None => vec![finding.advice("Add or promote members until three of them vote.")],
+            };
+        }
+        if self.is_listed() && voters.is_multiple_of(2) && voters == self.members.len() {
+            let finding = Kind::EvenVoters
+                .finding(&[], title)
+                .evidence("An even number survives no more failures than the odd number below it.");
+            return vec![finding.advice("Add a member.")];
+        }
+        let notes = ready.map(|learner| {
             Kind::Learner
                 .finding(
                     &[learner],
@@ -151,25 +191,9 @@ impl Facts {
                 .evidence(
                     "It has no vote, so it does not add to the failures that the cluster survives.",
                 )
-                .command(self.on_cluster(&format!("member promote {}", self.argument(learner))))
+                .command(promote(learner))
         });
-        let mut all: Vec<_> = learners.collect();
-        let voters = self.voters().count();
-        // Without the member list, further members may exist.
-        let is_listed = self
-            .members
-            .iter()
-            .all(|member| !member.peer_urls.is_empty());
-        if is_listed && self.members.len() == 1 {
-            let finding = Kind::SingleMember.finding(&[], "The cluster has a single member");
-            all.push(finding.evidence("It survives no failure."));
-        } else if is_listed && voters.is_multiple_of(2) && voters == self.members.len() {
-            let finding = Kind::EvenVoters
-                .finding(&[], format!("The cluster has {voters} voters"))
-                .evidence("An even number survives no more failures than the odd number below it.");
-            all.push(finding.advice("Add a member."));
-        }
-        all
+        notes.collect()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lists and durations in sentences.
+//! Lists, counts and durations in sentences.
 
 use std::time::Duration;
 
@@ -21,6 +21,15 @@ pub(crate) fn sorted_labels(members: &[&Member]) -> Vec<String> {
 
 pub(crate) fn labels(members: &[&Member]) -> String {
     list(sorted_labels(members))
+}
+
+/// Formats a number with a noun, as in "1 entry" and "2 entries".
+pub fn counted(count: u64, noun: &str) -> String {
+    match (count, noun) {
+        (1, _) => format!("1 {noun}"),
+        (_, "entry") => format!("{count} entries"),
+        _ => format!("{count} {noun}s"),
+    }
 }
 
 /// Formats a duration in the largest unit of which it has at least two.

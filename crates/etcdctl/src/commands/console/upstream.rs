@@ -130,24 +130,35 @@ impl Upstream {
     }
 
     /// Returns a member's description of the user, as a JSON object. Fails unless it accepts them.
-    ///
-    /// If edits are wanted and the preferred member denies them, one that allows them takes its place.
     pub async fn session(&self) -> Result<Value, Rejection> {
+        let (session, _) = self.choose_member().await?;
+        Ok(session)
+    }
+
+    /// Returns the session of the preferred member. If edits are wanted and it denies them, one that
+    /// allows them takes its place. If none does, also returns why endpoints could not be asked.
+    async fn choose_member(&self) -> Result<(Value, Vec<String>), Rejection> {
         let current = self.session_of(Recipient::Any).await?;
+        let mut errors = Vec::new();
         if !self.wants_edits || current["allows_edits"] == true {
-            return Ok(current);
+            return Ok((current, errors));
         }
         let ask = |index| async move { (index, self.session_of(Recipient::Only(index)).await) };
         let mut responses: FuturesUnordered<_> = (0..self.members.len()).map(ask).collect();
         while let Some((index, response)) = responses.next().await {
-            if let Ok(session) = response
-                && session["allows_edits"] == true
-            {
-                self.preferred.store(index, Ordering::Relaxed);
-                return Ok(session);
+            match response {
+                Ok(session) if session["allows_edits"] == true => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok((session, Vec::new()));
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    let name = self.members[index].0.server_name();
+                    errors.push(format!("endpoint {name} {}", error.message));
+                }
             }
         }
-        Ok(current)
+        Ok((current, errors))
     }
 
     async fn session_of(&self, to: Recipient) -> Result<Value, Rejection> {
@@ -167,7 +178,12 @@ impl Upstream {
     pub async fn call(&self, route: Route, body: Bytes) -> Result<Response<Incoming>, Rejection> {
         if route.is_edit {
             // A failover may have led to a read-only member.
-            self.session().await?;
+            let (_, errors) = self.choose_member().await?;
+            if !errors.is_empty() {
+                let errors = errors.join(";\n");
+                let message = format!("no endpoint that responds allows the edit;\n{errors}");
+                return Err(Rejection::new(StatusCode::FORBIDDEN, message));
+            }
         }
         let mut rejected = None;
         for _ in 0..2 {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::etcdserverpb::HashKvRequest;
+use api::etcdserverpb::{HashKvRequest, RangeRequest};
 use api::stelepb::{BackupStatusRequest, TopRequest, TopResponse};
 use client::{Client, Endpoint};
 use findings::{Certificate, Contact, Contents, Facts, Member};
@@ -29,8 +29,9 @@ pub async fn add(facts: &mut Facts, access: &Access, deadline: Instant) {
         .members
         .iter()
         .map(|member| until(deadline, presented(access, member)));
-    let (contents, top, backup_error, hashes, presented) = tokio::join!(
+    let (contents, live_keys, top, backup_error, hashes, presented) = tokio::join!(
         until(deadline, contents(facts, access)),
+        until(deadline, live_keys(facts, access)),
         until(deadline, top(facts, access)),
         until(deadline, backup_error(facts, access)),
         until(deadline, hashes(facts, access)),
@@ -38,6 +39,7 @@ pub async fn add(facts: &mut Facts, access: &Access, deadline: Instant) {
     );
     facts.limits = contents.as_ref().map_or_default(|it| it.limits.clone());
     facts.contents = contents;
+    facts.live_keys = live_keys;
     facts.top = top;
     facts.backup_error = backup_error.unwrap_or_default();
     if presented.iter().flatten().any(|files| !files.is_empty()) {
@@ -72,6 +74,22 @@ async fn contents(facts: &Facts, access: &Access) -> Option<Contents> {
     Contents::measure(|request| client.usage(request))
         .await
         .ok()
+}
+
+/// Counts the keys of a cluster whose members cannot measure their contents.
+async fn live_keys(facts: &Facts, access: &Access) -> Option<u64> {
+    if !facts.needs_contents() || stele_client(facts, access).is_some() {
+        return None;
+    }
+    let client = access.at(&facts.serving().first()?.endpoint).ok()?;
+    let request = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        count_only: true,
+        serializable: true,
+        ..RangeRequest::default()
+    };
+    client.range(request).await.ok()?.count.try_into().ok()
 }
 
 async fn top(facts: &Facts, access: &Access) -> Option<TopResponse> {

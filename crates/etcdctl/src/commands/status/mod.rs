@@ -25,14 +25,18 @@ const EXIT_DEGRADED: u8 = 6;
 const EXIT_UNAVAILABLE: u8 = 7;
 
 pub(super) fn command() -> Command {
-    Command::new("status", "Says what is wrong with the cluster, and what to do")
-        .long(
-            "Observes all members for one to three seconds, and prints a verdict, the state of each \
-             member, and the findings with their commands. One endpoint is enough. Changes nothing, \
-             and ends within --command-timeout. The exit code is 0 if the cluster is healthy, 6 if \
+    Command::new(
+        "status",
+        "Says what is wrong with the cluster, and what to do",
+    )
+    .long(
+        "Observes all members for one to three seconds, and prints a verdict, the state of each \
+             member, and the findings with their commands. One endpoint is enough. Ends within \
+             --command-timeout, and writes nothing, except that a login with a password is a log \
+             entry. The exit code is 0 if the cluster is healthy, 6 if \
              it is degraded, and 7 if it is unavailable.",
-        )
-        .run(online(status))
+    )
+    .run(online(status))
 }
 
 /// The division of `--command-timeout`.

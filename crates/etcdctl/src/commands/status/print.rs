@@ -1,6 +1,6 @@
 //! The output of `status`.
 
-use findings::{Diagnosis, Facts, Finding, Member, Report, Severity, Verdict};
+use findings::{Diagnosis, Facts, Finding, Member, Report, Severity, Verdict, counted};
 use go_compat::human_bytes;
 use logging::redact_userinfo;
 use serde_json::{Value, json};
@@ -102,8 +102,8 @@ impl Printable for Status {
                 lines,
                 "",
                 &format!(
-                    "Load, with this check: {} requests and {bytes} per second{client}.",
-                    load.requests
+                    "Load, with this check: {} and {bytes} per second{client}.",
+                    counted(load.requests, "request")
                 ),
             );
         }

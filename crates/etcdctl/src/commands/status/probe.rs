@@ -34,7 +34,12 @@ struct Seen {
     scrapes: Samples<Metrics>,
     /// The response to `/health`, if the status needs a login.
     health: Option<String>,
+    /// The duration of each linearizable read; `None` if it failed.
     reads: Vec<Option<Duration>>,
+    /// The duration of the fastest serializable read. The first one also waits for the connection, and
+    /// in etcd for the entry that has issued the token.
+    local_read: Option<Duration>,
+    is_denied: bool,
     clock: Option<ClockOffset>,
     /// Why the latest attempt to connect has failed.
     failure: Option<String>,
@@ -188,7 +193,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Measures what a linearizable read takes beyond a serializable one.
+    /// Times serializable and linearizable reads.
     async fn read(&self, client: &Client) {
         let client = client.with_timeout(self.schedule.read());
         let time = async |serializable| {
@@ -206,12 +211,19 @@ impl<'a> Probe<'a> {
             {
                 // Permissions are checked after the quorum has responded.
                 Err(error) if !is_denied(&error) => Err(error),
-                _ => Ok::<_, Error>(start.elapsed()),
+                result => {
+                    self.seen.borrow_mut().is_denied = result.is_err();
+                    Ok::<_, Error>(start.elapsed())
+                }
             }
         };
         while !self.seen.borrow().rejects_reads {
             let delay = match time(true).await {
-                Ok(local) => time(false).await.map(|took| took.saturating_sub(local)),
+                Ok(local) => {
+                    let fastest = self.seen.borrow().local_read.unwrap_or(local).min(local);
+                    self.seen.borrow_mut().local_read = Some(fastest);
+                    time(false).await
+                }
                 Err(error) => Err(error),
             };
             match delay {
@@ -248,6 +260,11 @@ impl<'a> Probe<'a> {
             || has_status && has_metrics && has_reads
     }
 
+    /// Returns whether the member has denied a read, which it never does to root.
+    pub fn is_denied(&self) -> bool {
+        self.seen.borrow().is_denied
+    }
+
     /// Returns the member with what has been seen so far.
     pub fn member(&self) -> Member {
         let mut member = self.member.clone();
@@ -281,7 +298,9 @@ impl<'a> Probe<'a> {
                 Contact::Silent
             };
         }
-        let mut reads = seen.reads.clone();
+        let local = seen.local_read.unwrap_or_default();
+        let delay = |read: &Option<Duration>| read.map(|took| took.saturating_sub(local));
+        let mut reads: Vec<_> = seen.reads.iter().map(delay).collect();
         if reads.is_empty() && !seen.rejects_reads {
             reads.push(None);
         }

@@ -51,11 +51,17 @@ fn facts(cluster: &Cluster, probes: &[Probe<'_>]) -> Facts {
         members: probes.iter().map(Probe::member).collect(),
         now: now.as_secs() as i64,
         needs_login: cluster.needs_login,
+        lacks_root: probes.iter().any(Probe::is_denied),
         ..Facts::default()
     };
-    if let Some(error) = &cluster.list_error
-        && facts.reports().next().is_some()
-    {
+    if facts.reports().next().is_none() {
+        return facts;
+    }
+    if let Some(error) = &cluster.login_error {
+        let gap = format!("what needs a login, because that has failed ({error})");
+        facts.unchecked.push(gap);
+    }
+    if let Some(error) = &cluster.list_error {
         add_peers(&mut facts);
         facts.unchecked.push(format!(
             "the names and URLs of the members, because {error}"

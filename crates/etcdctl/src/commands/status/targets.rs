@@ -30,6 +30,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// Why there is no member list. The members are then the given endpoints.
     pub list_error: Option<String>,
+    /// Why the requests are anonymous, although a user was given.
+    pub login_error: Option<String>,
     pub needs_login: bool,
 }
 
@@ -50,11 +52,8 @@ pub async fn discover(
     given.truncate(MAX_MEMBERS);
     let login = Access::log_in(config.clone(), Arc::clone(&failures), schedule.timeout);
     let login = timeout_at(deadline, login).await;
-    let (access, listed) = match login.unwrap_or(Err(Error::DeadlineExceeded)) {
-        Ok(access) => {
-            let listed = list_members(&access, &given, deadline).await;
-            (access, listed)
-        }
+    let (access, login_error) = match login.unwrap_or(Err(Error::DeadlineExceeded)) {
+        Ok(access) => (access, None),
         Err(error) if matches!(error, Error::Config(_)) || error.is(&api::Error::AuthFailed) => {
             return Err(connect::failure(error));
         }
@@ -63,10 +62,11 @@ pub async fn discover(
             anonymous.user.clear();
             anonymous.password.clear();
             let access = Access::log_in(anonymous, failures, schedule.timeout).await;
-            let error = format!("the login has failed ({})", describe(&error));
-            (access.map_err(connect::failure)?, Err(error))
+            (access.map_err(connect::failure)?, Some(describe(&error)))
         }
     };
+    // Older releases list the members without a login, which may have used up the time.
+    let listed = list_members(&access, &given, deadline.max(Instant::now() + GRACE)).await;
     let (members, list_error) = match listed {
         Ok(lists) => (listed_members(&access, &lists)?, None),
         Err(error) => (given.into_iter().map(unknown_member).collect(), Some(error)),
@@ -75,6 +75,7 @@ pub async fn discover(
         access,
         members,
         list_error,
+        login_error,
         needs_login,
     })
 }

@@ -96,7 +96,9 @@ fn readings(text: &str) -> impl Iterator<Item = i64> {
     let hex = text.trim_start_matches("0x");
     // The console shows a negative ID in two's complement, and etcdctl shows it with a sign.
     let unsigned = u64::from_str_radix(hex, 16).map(u64::cast_signed);
-    let readings = [unsigned, i64::from_str_radix(hex, 16), text.parse()];
+    // Only hexadecimal IDs are padded with zeros.
+    let decimal = text.parse().ok().filter(|id: &i64| id.to_string() == text);
+    let readings = [unsigned.ok(), i64::from_str_radix(hex, 16).ok(), decimal];
     readings.into_iter().flatten()
 }
 
@@ -170,5 +172,16 @@ impl VisibleLeases {
             "key_count": key_count,
             "keys": keys,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::readings;
+
+    #[test]
+    fn a_padded_id_is_not_decimal() {
+        assert!(readings("0000000000000016").all(|id| id == 0x16));
+        assert_eq!(readings("16").last(), Some(16));
     }
 }

@@ -125,6 +125,7 @@ impl<F: Frontend> Console<F> {
             ..Facts::default()
         };
         let is_root = self.add_names(&mut facts, caller).await;
+        facts.lacks_root = !is_root && facts.needs_login;
         let backup = backup.filter(|_| is_root);
         if let Some(Ok(status)) = &backup {
             facts.backup_error.clone_from(&status.error);

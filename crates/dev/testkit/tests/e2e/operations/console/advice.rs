@@ -50,6 +50,19 @@ impl Operator {
         commands.find(|it| !it.is_empty()).unwrap_or("").to_owned()
     }
 
+    /// Waits for a first command that contains `text`. A busy member may miss details at first.
+    fn advice_with(&self, title: &str, text: &str) -> String {
+        let has_text = || Some(self.advice(title)).filter(|command| command.contains(text));
+        let command = wait::until(wait::TIMEOUT, has_text);
+        command.unwrap_or_else(|| panic!("no {text:?} in {:?}", self.find(title)))
+    }
+
+    /// A leader steps down only an election timeout after it has lost the quorum.
+    fn sees_no_leader(&self) {
+        let is_gone = || (self.api.ok("quorum", json!({}))["has_leader"] == false).then_some(());
+        wait::until(wait::TIMEOUT, is_gone).expect("the page knows no leader");
+    }
+
     fn wait_until_gone(&self, title: &str) {
         let is_gone = wait::until(wait::TIMEOUT, || self.find(title).is_none().then_some(()));
         is_gone.unwrap_or_else(|| panic!("the finding stays: {:?}", self.find(title)));
@@ -70,6 +83,10 @@ impl Operator {
             format!("{}:{path}", etcdctl.parent().unwrap().display()),
         );
         shell.envs(self.variables.clone());
+        // A variable would conflict with the flag.
+        if !command.contains("--command-timeout") {
+            shell.env("ETCDCTL_COMMAND_TIMEOUT", "30s");
+        }
         shell.stdout(Stdio::piped()).stderr(Stdio::piped());
         etcdctl::finish(shell, &[])
     }
@@ -92,6 +109,17 @@ impl Operator {
             (output.code == 0).then(|| output.out())
         });
         output.unwrap_or_else(|| panic!("the advice for {title:?} fails: {last:?}"))
+    }
+
+    /// Runs the command of a finding whenever the page shows it, until the goal is reached.
+    fn repeat(&self, title: &str, is_done: impl Fn() -> bool) {
+        let done = wait::until(wait::TIMEOUT, || {
+            if let Some(finding) = self.find(title) {
+                println!("{:?}", self.paste(finding["command"].as_str().unwrap()));
+            }
+            is_done().then_some(())
+        });
+        assert!(done.is_some(), "the advice for {title:?} does not help");
     }
 }
 
@@ -175,16 +203,19 @@ fn a_learners_page_helps_with_tls_passwords_and_a_member_down() {
             .contains("space exceeded")
     };
     wait::until(wait::TIMEOUT, || is_full().then_some(())).unwrap();
+    let reclaim = operator.advice_with("database is full", &learner.url());
+    let reaches_learner = || {
+        operator
+            .paste(&reclaim)
+            .out()
+            .contains(&learner.url())
+            .then_some(())
+    };
+    wait::until(wait::TIMEOUT, reaches_learner).expect("the learner is defragmented");
     // A member that was still compacting when it was defragmented raises the alarm again.
-    let output = wait::until(wait::TIMEOUT, || {
-        let output = operator.follow("database is full");
-        (!is_full()).then_some(output)
-    });
-    let output = output.expect("the cluster accepts writes again");
-    assert!(output.contains(&learner.url()), "{output}");
+    operator.repeat("database is full", || !is_full());
 
-    operator.follow("m4 is a learner");
-    assert_eq!(operator.advice("4 voters"), "");
+    operator.repeat("m4 is a learner", || operator.find("4 voters").is_some());
     // Without a quorum, etcdctl cannot log in.
     cluster.servers[1].kill();
     assert_eq!(operator.advice("quorum is lost"), "");
@@ -201,7 +232,7 @@ async fn a_learner_notices_that_its_leader_is_gone() {
     operator.wait_until_gone("quorum is lost");
     cluster.servers[0].kill();
     operator.advice("quorum is lost");
-    assert_eq!(operator.api.ok("quorum", json!({}))["has_leader"], false);
+    operator.sees_no_leader();
 }
 
 #[test]
@@ -234,10 +265,11 @@ fn a_slow_disk_and_the_graphs_of_latencies() {
     let operator = Operator::at(&cluster.servers[1]);
     let etcdctl = slow.etcdctl(own::etcdctl());
     slow.syncs().delay("wal", Duration::from_millis(100));
-    for _ in 0..10 {
+    wait::until(wait::TIMEOUT, || {
         retry(&etcdctl, &["put", "key", "value"]);
-    }
-    operator.advice("m1 has a slow disk");
+        operator.find("m1 has a slow disk")
+    })
+    .expect("the slow disk is found");
     slow.syncs().clear();
     let has_latencies = |sample: &Value| sample["sync_p99"].is_u64() && sample["peer_max"].is_u64();
     wait::until(wait::TIMEOUT, || {
@@ -268,14 +300,18 @@ async fn the_corrupt_alarm_and_the_loss_of_the_quorum() {
     clients.maintenance.alarm(alarm).await.unwrap();
     cluster.servers[2].kill();
     let operator = Operator::at(&cluster.servers[0]);
-    assert!(operator.advice("CORRUPT alarm").ends_with("endpoint diff"));
-    let disarm = operator.find("CORRUPT alarm").unwrap()["otherwise"]["command"].clone();
-    operator.paste(disarm.as_str().unwrap()).ok();
+    operator.advice_with("CORRUPT alarm", "endpoint diff --cluster");
+    let disarms = || {
+        let finding = operator.find("CORRUPT alarm")?;
+        let disarm = finding["otherwise"]["command"].as_str()?;
+        (operator.paste(disarm).code == 0).then_some(())
+    };
+    wait::until(wait::TIMEOUT, disarms).expect("the alarm is disarmed");
     operator.wait_until_gone("CORRUPT alarm");
 
     cluster.servers[1].kill();
     operator.advice("quorum is lost");
-    assert_eq!(operator.api.ok("quorum", json!({}))["has_leader"], false);
+    operator.sees_no_leader();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -329,7 +365,7 @@ async fn a_database_that_grows_and_nears_its_quota() {
         clients.flush_to_disk().await.unwrap();
     };
     let forecast = loop {
-        grow(30_000).await;
+        grow(100_000).await;
         match operator.find("quota will be reached") {
             Some(finding) => break finding,
             None => assert!(start.elapsed() < wait::TIMEOUT, "no forecast"),
@@ -340,18 +376,13 @@ async fn a_database_that_grows_and_nears_its_quota() {
     while size() < QUOTA / 100 * 82 {
         grow(500_000).await;
     }
-    assert!(operator.follow("% of its quota").contains("/it's $(big)/"));
+    let du = operator.advice_with("% of its quota", "$(big)/");
+    assert!(operator.paste(&du).ok().contains("/it's $(big)/"));
 
     let etcdctl = server.etcdctl(own::etcdctl());
     etcdctl.ok(&["del", "--prefix", "/it"]);
     clients.compact(revision + 1, true).await.unwrap();
-    let defragments = || {
-        operator
-            .advice("% of its quota")
-            .contains("defrag")
-            .then_some(())
-    };
-    wait::until(wait::TIMEOUT, defragments).unwrap();
+    operator.advice_with("% of its quota", "defrag");
     operator.follow("% of its quota");
     operator.wait_until_gone("% of its quota");
 }

@@ -254,6 +254,23 @@ fn fails_over_to_a_member_with_a_console() {
 }
 
 #[test]
+fn an_edit_names_the_editing_member_that_is_away() {
+    if third_party::skip_if_missing(&["curl"]) {
+        return;
+    }
+    let mut editor = Cluster::start(&[own::etcd()], &FLAGS).servers.remove(0);
+    let reader = Cluster::start(&[own::etcd()], &["--enable-console"]);
+    let endpoints = [editor.endpoint(), reader.servers[0].endpoint()];
+    let etcdctl = Etcdctl::new(own::etcdctl(), endpoints.join(","));
+    let proxy = Proxy::start(&etcdctl, &["--edit"]);
+    editor.kill();
+    let put = json!({ "key": "key", "value": "", "mod_revision": 0 });
+    let (status, body) = proxy.api().call("put", put);
+    let cause = format!("endpoint {} is unreachable", endpoints[0]);
+    assert!(status == 403 && body.to_string().contains(&cause), "{body}");
+}
+
+#[test]
 fn says_why_it_finds_no_console() {
     let mut server = Server::fresh(own::etcd());
     let error_of = |etcdctl: &Etcdctl| {

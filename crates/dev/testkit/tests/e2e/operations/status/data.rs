@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use serde_json::Value;
 use testkit::grpc::Clients;
 use testkit::inject::damage;
-use testkit::{Version, interop, need, own};
+use testkit::{Version, interop, need, own, wait};
 
 use super::{Operator, contains, start, three};
 use crate::operations::retry;
@@ -24,13 +25,12 @@ async fn live_keys_of_a_few_kilobytes_and_then_their_history_fill_the_quota() {
         }
     }
     let operator = Operator::at(&cluster.servers[0]);
-    let full = operator.finds("no_space", &["m1"]);
+    let full = operator.finds("no_space", &["m1"], "big/");
     assert!(contains(&full["title"], "full of live keys,"), "{full}");
-    assert!(operator.paste(&full).ok().contains("/app/it's big/"));
+    operator.reads(&full, "/app/it's big/");
 
     retry(&operator.etcdctl, &["del", "--prefix", "/app/"]);
-    let full = operator.finds("no_space", &["m1"]);
-    assert!(contains(&full["title"], "full of history"), "{full}");
+    operator.finds("no_space", &["m1"], "full of history,");
     operator.repairs("no_space");
     operator.sees_health();
     retry(&operator.etcdctl, &["put", "key", "value"]);
@@ -47,16 +47,18 @@ fn diverge_and_repair(binaries: &[PathBuf]) {
     server.respawn();
 
     let operator = Operator::at(&cluster.servers[0]);
-    let diverged = operator.finds("diverged", &["m3"]);
+    let diverged = operator.finds("diverged", &["m3"], "endpoint diff --cluster");
     assert!(!contains(&diverged, "corrupt data"), "{diverged}");
-    let differences = operator.paste(&diverged);
-    assert!(
-        differences.out().contains("config"),
-        "{}",
-        differences.err()
-    );
+    operator.reads(&diverged, "config");
     retry(&operator.etcdctl, &["put", "config", "new value"]);
-    retry(&operator.etcdctl, &["compact", "--physical", "3"]);
+    // A request that has timed out may have taken effect, so the revision is not known in advance.
+    let compacts = || {
+        let put = operator.run(&["put", "other", "value", "-w", "json"]);
+        let put: Value = serde_json::from_str(&put.out()).ok()?;
+        let revision = put["header"]["revision"].to_string();
+        (operator.run(&["compact", "--physical", &revision]).code == 0).then_some(())
+    };
+    wait::until(wait::TIMEOUT, compacts).unwrap();
     retry(&operator.etcdctl, &["put", "config", "newer value"]);
     operator.sees_health();
 }

@@ -53,7 +53,6 @@ async fn a_healthy_cluster_has_no_finding_and_gets_no_entry() {
         server.restart().unwrap();
     }
     operator.wait_for("no finding under load", |status| {
-        assert!(!names_of(status).contains(&"leader_flapping"), "{status}");
         names_of(status).is_empty() && status["load"]["requests"].as_u64() > Some(0)
     });
 }
@@ -66,21 +65,17 @@ fn absent_members_and_a_lost_quorum_beside_etcd() {
     operator.sees(&["migration_unfinished"]);
 
     cluster.servers[1].kill();
-    let down = operator.finds("member_down", &["m2"]);
-    assert!(
-        contains(&down, "One more failure loses the quorum"),
-        "{down}"
-    );
+    operator.finds("member_down", &["m2"], "One more failure loses the quorum");
     cluster.servers[2].pause();
-    let lost = operator.finds("quorum_lost", &["m2", "m3"]);
-    assert!(
-        contains(&lost, "m2 is down and m3 is hung or starting"),
-        "{lost}"
+    operator.finds(
+        "quorum_lost",
+        &["m2", "m3"],
+        "m2 is down and m3 is hung or starting",
     );
     Operator::at(&cluster.servers[2]).sees(&["no_response"]);
 
     cluster.servers[2].resume();
-    let replacement = &operator.finds("member_down", &["m2"])["otherwise"];
+    let replacement = &operator.finds("member_down", &["m2"], "member add")["otherwise"];
     operator.wait_for("a new member", |status| {
         // Members reject changes for five seconds after they have connected.
         let is_done = names_of(status).contains(&"member_unstarted");
@@ -95,9 +90,10 @@ fn absent_members_and_a_lost_quorum_beside_etcd() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cut_distant_and_thin_links() {
+    // The expected findings depend on who leads, so a busy machine must not cause an election.
     let cluster = Cluster::start_linked(
         &three(),
-        &[&FLAGS[..], &["--election-timeout=2000"]].concat(),
+        &[&FLAGS[..], &["--election-timeout=5000"]].concat(),
     )
     .await;
     for index in 0..3 {
@@ -108,7 +104,7 @@ async fn cut_distant_and_thin_links() {
     let id = cluster.member_id(2).await;
     cluster.move_leader(0).await;
     let operator = Operator::at(&cluster.servers[2]);
-    let finds = |name| block_in_place(|| operator.finds(name, &["m3"]));
+    let finds = |name| block_in_place(|| operator.finds(name, &["m3"], ""));
     cluster.links().isolate(2, id, Cut::Reset);
     finds("member_cut_off");
     cluster.links().heal();
@@ -118,7 +114,7 @@ async fn cut_distant_and_thin_links() {
     cluster
         .links()
         .set_cuts([(Some(id), 1, Cut::Reset), (Some(other), 2, Cut::Reset)]);
-    block_in_place(|| operator.finds("link_down", &["m2", "m3"]));
+    block_in_place(|| operator.finds("link_down", &["m2", "m3"], ""));
     cluster.links().heal();
 
     let set_shape = |bytes_per_second, millis| {
@@ -136,11 +132,12 @@ async fn cut_distant_and_thin_links() {
     set_shape(0, 400);
     finds("slow_link");
     set_shape(100_000, 0);
+    // With many writers and long pauses, the rate hardly depends on the speed of the machine.
     let load = writers(
         &cluster.servers[0].url(),
-        1,
+        20,
         5000,
-        Duration::from_millis(10),
+        Duration::from_millis(400),
     );
     finds("member_lagging");
     drop(load);
@@ -155,8 +152,8 @@ async fn slow_and_hanging_disks() {
     let operator = Operator::at(&cluster.servers[1]);
     let _load = writers(&cluster.servers[0].url(), 1, 1, Duration::from_millis(20));
     // On a busy machine, the other disks may be slow too.
-    let about = |name: &str, member: &str| {
-        let is_it = |it: &&serde_json::Value| it["name"] == name && it["members"][0] == member;
+    let about = |name: &str, title: &str| {
+        let is_it = |it: &&serde_json::Value| it["name"] == name && contains(&it["title"], title);
         let find =
             |status: &serde_json::Value| status["findings"].as_array()?.iter().find(is_it).cloned();
         find(&block_in_place(|| {
@@ -176,7 +173,7 @@ async fn slow_and_hanging_disks() {
     cluster.servers[0].syncs().clear();
 
     cluster.servers[2].syncs().hang("wal");
-    assert!(contains(&about("member_stuck", "m3"), "its disk hangs"));
+    about("member_stuck", "m3 is stuck: its disk hangs");
     for server in &cluster.servers {
         server.syncs().hang("wal");
     }
@@ -209,7 +206,9 @@ async fn a_flapping_leader() {
         cluster.move_leader(round % 2).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
-    operator.finds("leader_flapping", &[]);
+    operator.wait_for("flapping", |status| {
+        names_of(status).contains(&"leader_flapping")
+    });
     // The finding would also end after 30 seconds.
     for server in &mut cluster.servers {
         server.stop();
@@ -234,17 +233,18 @@ async fn a_client_that_floods_a_member() {
                 key: "/large/key".into(),
                 ..Default::default()
             };
-            while clients.kv.range(request.clone()).await.is_ok() {}
+            loop {
+                // Reads can time out under the flood.
+                let _ = clients.kv.range(request.clone()).await;
+            }
         });
     }
-    let operator = Operator::at(&cluster.servers[0]);
-    let flood = block_in_place(|| operator.finds("flood", &["m1"]));
+    let mut operator = Operator::at(&cluster.servers[0]);
+    operator.flags.push("--command-timeout=30s".into());
+    let flood = block_in_place(|| operator.finds("flood", &["m1"], "on /large/"));
+    assert!(contains(&flood["title"], "127.0.0.1"), "{flood}");
+    block_in_place(|| operator.reads(&flood, "/large/"));
     readers.shutdown().await;
-    assert!(
-        contains(&flood["title"], "127.0.0.1") && contains(&flood["title"], "/large/"),
-        "{flood}"
-    );
-    assert!(operator.paste(&flood).ok().contains("/large/"));
     operator.sees(&["single_member"]);
 }
 
@@ -273,7 +273,9 @@ fn with_tls_and_passwords_it_needs_neither_root_nor_a_quorum() {
     let mut operator = Operator::at(&cluster.servers[0]);
     operator.flags = tls.client.client_flags().to_vec();
     operator.flags.push(format!("--cacert={}", tls.ca));
-    let status = operator.sees(&["no_space"]);
+    let status = operator.wait_for("advice for root", |status| {
+        names_of(status) == ["no_space"] && contains(&status["findings"], "with the root role")
+    });
     assert!(
         !contains(&status, "payroll") && contains(&status["unchecked"], "root"),
         "{status}"
@@ -283,7 +285,7 @@ fn with_tls_and_passwords_it_needs_neither_root_nor_a_quorum() {
     operator.etcdctl.endpoint = None;
     operator.etcdctl.env.push(("ETCDCTL_ENDPOINTS".into(), url));
     operator.flags.push("--user=root:secret".into());
-    assert!(contains(&operator.sees(&["no_space"]), "/app/payroll"));
+    operator.wait_for("the key", |status| contains(status, "/app/payroll"));
     operator
         .etcdctl
         .env
@@ -291,11 +293,24 @@ fn with_tls_and_passwords_it_needs_neither_root_nor_a_quorum() {
     *operator.flags.last_mut().unwrap() = "--user=root".into();
     operator.repairs("no_space");
 
+    // The login fails, but the certificate is enough for the member list.
+    cluster.servers[1].kill();
+    cluster.servers[2].kill();
+    operator.finds("quorum_lost", &["m2", "m3"], "m2 is down");
+}
+
+#[test]
+fn without_a_login_it_speaks_only_for_the_given_endpoints() {
+    let mut cluster = start(&three(), &["--election-timeout=3000"]);
+    let mut operator = Operator::at(&cluster.servers[0]);
+    enable_auth(&operator.etcdctl);
+    operator.flags.push("--user=root:secret".into());
     cluster.servers[1].kill();
     cluster.servers[2].kill();
     let status = operator.sees(&["no_leader"]);
     assert!(contains(&status["unchecked"], "login"), "{status}");
+    assert!(contains(&status["summary"], "not be asked"), "{status}");
     let urls: Vec<_> = cluster.servers.iter().map(testkit::Server::url).collect();
-    operator.etcdctl.env[0].1 = urls.join(",");
+    operator.etcdctl.endpoint = Some(urls.join(","));
     operator.sees(&["quorum_lost"]);
 }

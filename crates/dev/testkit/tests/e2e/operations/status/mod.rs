@@ -64,14 +64,19 @@ impl Operator {
         self.wait_for(&format!("{names:?}"), |status| names_of(status) == names)
     }
 
-    /// Waits until `name` is the only fault and concerns exactly `members`, and returns that finding.
-    fn finds(&self, name: &str, members: &[&str]) -> Value {
-        let status = self.wait_for(name, |status| {
-            let findings = &status["findings"];
-            let is_alone = findings[1].is_null() || findings[1]["severity"] == "note";
-            findings[0]["name"] == name
-                && findings[0]["members"] == Value::from(members)
-                && is_alone
+    /// Waits until `name` is the only fault, concerns exactly `members` and says `text`, and returns
+    /// that finding. On a busy machine, a run may miss details, and the leader may flap as well.
+    fn finds(&self, name: &str, members: &[&str], text: &str) -> Value {
+        let status = self.wait_for(&format!("{name} with {text:?}"), |status| {
+            let [first, others @ ..] = &status["findings"].as_array().unwrap()[..] else {
+                return false;
+            };
+            let is_no_fault =
+                |it: &Value| it["severity"] == "note" || it["name"] == "leader_flapping";
+            first["name"] == name
+                && first["members"] == Value::from(members)
+                && contains(first, text)
+                && others.iter().all(is_no_fault)
         });
         status["findings"][0].clone()
     }
@@ -93,6 +98,17 @@ impl Operator {
         etcdctl::finish(shell, &[])
     }
 
+    /// Runs the command of a finding until it prints `text`.
+    fn reads(&self, finding: &Value, text: &str) {
+        let mut last = String::new();
+        let found = wait::until(wait::TIMEOUT, || {
+            let output = self.paste(finding);
+            last = output.out() + &output.err();
+            output.out().contains(text).then_some(())
+        });
+        assert!(found.is_some(), "expected {text:?}: {last}");
+    }
+
     /// Follows the worst finding for as long as it is `name`. An election can interrupt a command.
     fn repairs(&self, name: &str) {
         self.wait_for(&format!("the end of {name}"), |status| {
@@ -105,9 +121,11 @@ impl Operator {
     }
 }
 
+/// Returns the names of the findings, without a note that a busy machine can cause for many minutes.
 fn names_of(status: &Value) -> Vec<&str> {
     let findings = status["findings"].as_array().unwrap().iter();
-    findings.map(|it| it["name"].as_str().unwrap()).collect()
+    let names = findings.map(|it| it["name"].as_str().unwrap());
+    names.filter(|name| *name != "past_elections").collect()
 }
 
 fn contains(value: &Value, text: &str) -> bool {

@@ -19,10 +19,7 @@ fn a_skewed_clock() {
         server.restart().unwrap();
     };
     restart(600);
-    assert!(contains(
-        &operator.finds("clock_skew", &["m1"]),
-        "10 min ahead"
-    ));
+    operator.finds("clock_skew", &["m1"], "10 min ahead");
     restart(0);
     operator.sees(&[]);
 }
@@ -38,16 +35,17 @@ fn expiring_certificates_of_stele_and_etcd() {
     });
     let [cert, key] = pair.server_flags("");
     let args = [FLAGS[0], &cert, &key];
-    let cluster = Cluster::start_with(&[own::etcd(), etcd], &args, Builder::secure_clients);
+    let cluster = Cluster::start_with(
+        &[own::etcd(), etcd, own::etcd()],
+        &args,
+        Builder::secure_clients,
+    );
     let mut operator = Operator::at(&cluster.servers[0]);
     operator
         .flags
         .push(format!("--cacert={}", issuer.write(dir.path(), "ca.crt")));
-    let finding = operator.finds("certificate_expiring", &["m1", "m2"]);
-    assert!(
-        contains(&finding, "in 5 days") && contains(&finding, "--cert-file of m2"),
-        "{finding}"
-    );
+    let finding = operator.finds("certificate_expiring", &["m1", "m2", "m3"], "in 5 days");
+    assert!(contains(&finding, "--cert-file of m2"), "{finding}");
     issuer.issue(dir.path(), "server", "renewed");
     operator.sees_health();
 }
@@ -63,13 +61,12 @@ fn stale_backups_and_an_unfinished_migration() {
         &[&url, crate::backups::PLAINTEXT, "--act-as-release=3.5"],
     );
     let operator = Operator::at(&cluster.servers[0]);
-    let stale = operator.finds("backups_stale", &["m1"]);
+    let stale = operator.finds("backups_stale", &["m1"], "backup now");
     std::fs::remove_file(&obstacle).unwrap();
     std::fs::create_dir_all(obstacle.join("a")).unwrap();
-    assert!(operator.paste(&stale).ok().contains("Restorable"));
+    operator.reads(&stale, "Restorable");
 
     let status = operator.sees(&["migration_unfinished", "single_member"]);
     assert_eq!(status["verdict"], "healthy");
-    let steps = operator.paste(&status["findings"][0]).out();
-    assert!(steps.contains("act-as-release"), "{steps}");
+    operator.reads(&status["findings"][0], "act-as-release");
 }
