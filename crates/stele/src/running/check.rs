@@ -146,9 +146,9 @@ fn check_tls_files(
         error: format!("{file}: {error}"),
     };
     let (cert, ca) = (&tls.cert_file, &tls.trusted_ca_file);
-    if !ca.is_empty() {
-        Chain::from_file(ca)
-            .map_err(|error| unusable("the trusted CA file is empty", ca, error.to_string()))?;
+    if !ca.is_empty() && Authorities::from_file(ca).unwrap_or_default().is_empty() {
+        let error = "it has no certificate in PEM format".to_owned();
+        return Err(unusable("the trusted CA file is empty", ca, error));
     }
     check_certificate(cert, advertised)
         .map_err(|error| unusable("the certificate would be rejected", cert, error))
