@@ -3,7 +3,7 @@
 # target/machine, and are reused until this directory's scripts or the pinned tools change.
 #
 # DEBIAN_MIRROR replaces this machine's mirror. STELE_EARLIER_RELEASE names a directory with the programs of the
-# earlier release, including `manual`, which saves their build.
+# last release, including `manual`, which saves their build.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here/../../.."
@@ -132,7 +132,7 @@ debian_guest() {
     rm -r --one-file-system root additions apt'
 }
 
-# The Debian package of the earlier release, made by that release's own scripts.
+# The Debian package of Stele's last release, made by that release's own scripts.
 earlier_package() {
   local options=()
   [ -z "${STELE_EARLIER_RELEASE:-}" ] || options=(--programs "$STELE_EARLIER_RELEASE")

@@ -1,4 +1,4 @@
-# Scenarios in which an earlier release did worse than etcd.
+# Scenarios that guard fixed faults, with which Stele does worse than etcd.
 - name: "large values while the database hangs"
   compaction: {every_s: 13}
   election_ms: {0: 5000}

@@ -37,7 +37,7 @@ const FIGURES: [Figure; 9] = [
 ];
 
 const NOTE: &str = "The scenarios of `crates/dev/bench/scenarios`, with etcd's Go client and deadlines of 5 s. \
-    *Late failures*: of requests that began at least 5 s after the fault. `docs/internals/twin.md` explains the others.";
+    *Late failures*: of requests that began at least 5 s after the fault. `docs/internals/testing.md` explains the others.";
 
 /// Runs the scenarios that match the filter.
 pub fn run(args: &Args) -> Result<Vec<Table>, Error> {

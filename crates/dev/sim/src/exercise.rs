@@ -3,6 +3,9 @@
 //! A step that is not applicable does nothing, and a run in which no safeguard acts still passes. A
 //! change to the generator or to a timeout could thus leave a fault or a safeguard untested without
 //! notice. Each of them therefore has a [`Goal`], and a test fails unless its runs reach them all.
+//!
+//! Add a goal for each new safeguard. If the test then fails, write a trial that reaches it, or add
+//! fixed steps to `generate/scenarios.rs`.
 
 use std::fmt;
 

@@ -35,6 +35,14 @@
 //! waits for them, so nothing runs concurrently.
 //!
 //! `docs/internals/testing.md` explains how to run the simulator.
+//!
+//! Runs leave out what no server can survive. A member on an old volume sees no election until a
+//! leader has revealed its loss, and random rollbacks need three members. Random runs force a
+//! cluster only with `--auto-join`, and never beside an unreachable member that has data.
+//!
+//! Lost volumes meet membership changes only in the runs with `--auto-join`, which have no backups.
+//! A single member's inline writes take no sync time. Clients authenticate as by a certificate's
+//! name, because passwords are hashed on real threads.
 
 // Test code may use the real clock, which limits the duration of long runs.
 #![allow(clippy::disallowed_methods)]

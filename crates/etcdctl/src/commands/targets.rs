@@ -69,7 +69,7 @@ fn concerns_every_endpoint(error: &Error) -> bool {
     matches!(error, Error::Config(_)) || error.is(&api::Error::AuthFailed)
 }
 
-/// Returns whether a member rejected a call because it runs etcd or an older release of Stele.
+/// Returns whether a member rejected a call because it lacks the method, as etcd does.
 pub(super) fn is_unsupported(error: &Error) -> bool {
     error.code() == client::Code::Unimplemented
 }

@@ -37,7 +37,7 @@ pub struct KubernetesOutcome {
 }
 
 impl Kubernetes {
-    /// Migrates the data from any earlier release in one step, and updates `version.txt`.
+    /// Migrates the data from any older release of etcd in one step, and updates `version.txt`.
     pub fn run(&self, interrupt: &Interrupt) -> Result<KubernetesOutcome, Error> {
         self.check_target()?;
         let dir = &DataDir::new(&self.migration.data_dir, None).root;

@@ -3,6 +3,13 @@
 //! Whatever the source, the result is a database and an empty WAL that starts at a snapshot, so a new
 //! member never receives the old log. It is built next to the old files and swapped in at the end.
 //! The old files stay, unchanged, under another name.
+//!
+//! 1. The whole log is applied to a copy of the database. A lost leader may have acknowledged an
+//!    uncommitted entry, and no client knows that one has failed. Conf changes only contribute
+//!    their IDs.
+//! 2. The revision is bumped. That must follow the replay, because transactions compare revisions.
+//! 3. Every other member that a copy names is marked as removed. The member keeps its own ID only
+//!    if the replaced directory has its WAL, and no copy has committed its removal.
 
 use std::path::PathBuf;
 use std::sync::Arc;

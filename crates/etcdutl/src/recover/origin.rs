@@ -1,6 +1,10 @@
 //! The check that all copies come from one Raft log. A restore starts the indexes again, often
 //! under the same cluster ID, so the highest index alone could select older data. A forced
 //! cluster forks the log, and each side has writes that the other lacks.
+//!
+//! Two copies have diverged if one lacks a conf change of the other, although it has committed that
+//! index. The index comes from the WAL, or from the marker `forks` once the WAL is purged. Without
+//! either, a copy from the old cluster with a lower index looks as if it merely lagged.
 
 use std::collections::BTreeSet;
 

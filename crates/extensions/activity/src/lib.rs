@@ -1,5 +1,5 @@
 //! Recent client activity by prefix, user, client and method, for `etcdctl endpoint top` and the
-//! console. `docs/internals/telemetry.md` describes the design.
+//! console.
 //!
 //! [`Activity`] implements [`member_api::ActivityRecorder`]. Sampling touches only thread-local state. The
 //! few requests that it selects are recorded with a weight that stands for those it skipped.

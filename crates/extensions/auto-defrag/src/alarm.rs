@@ -2,6 +2,9 @@
 //!
 //! Several members may disarm at once. That is harmless, because every write is still checked
 //! against the quota and raises the alarm again.
+//!
+//! Disarming still needs a current file size from every member, because an alarm that comes and
+//! goes is harder to diagnose than one that stays.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! Space management: automatic defragmentation, disarming of NOSPACE, and the growth warning.
-//! `docs/internals/backend.md` has the rules and the safety argument.
 //!
 //! * `peaks` tracks how much of the database file the workload needs.
 //! * `defrag` takes the turn and rewrites the file; `turn` decides whether a member may.

@@ -2,6 +2,8 @@
 //!
 //! Use rises between two compactions and drops at each. The pages that a compaction frees are
 //! filled again before the next one, so only space above the peaks is worth returning.
+//!
+//! During NOSPACE the peak is ignored, because it would prevent the recovery.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

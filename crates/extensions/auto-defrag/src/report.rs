@@ -58,8 +58,8 @@ pub struct SpaceReport {
 }
 
 impl AutoDefrag {
-    /// Fetches the report of another member. Returns `None` if that does not have the route, because
-    /// it runs etcd or an older release of Stele.
+    /// Fetches the report of another member. Returns `None` if that does not have the route,
+    /// because it runs etcd or an early build of Stele 0.1.0.
     pub async fn fetch_report(
         &self,
         peer: &membership::Member,

@@ -3,6 +3,8 @@
 //! There is no coordinator, because the leader may run etcd. A member first claims the turn and
 //! then asks all others; it proceeds only if none of them has a claim. Of two members that claim at
 //! once, at least one therefore sees the other. This needs no clock and no stored state.
+//!
+//! The exception is an unreachable learner, whose copy can overlap with another's until it notices.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,18 @@
 //! The admission of an empty member by a running one.
+//!
+//! A joiner asks the leader, or else the voter with the lowest ID, among those that have the flag.
+//! After a linearizable read, that member takes these steps:
+//!
+//! 1. It checks that a learner slot is free, and that no learner is joining.
+//! 2. It calls the joiner back. If a member has the joiner's name and peer URL, the call goes to
+//!    that member's URL, and must find an empty process with the joiner's ID.
+//! 3. It waits until that member's old ID has been silent for long enough, repeats the call, the
+//!    read and the checks, and removes the old ID. It does not if step 4 would then fail
+//!    `--strict-reconfig-check`.
+//! 4. It adds the joiner as a learner, under the reserved ID and with its name.
+//!
+//! A member that dies between steps 3 and 4 leaves an ordinary join. Once the joiner has published
+//! itself and completed a linearizable read, it repeats the request to be promoted.
 
 use data_dir::peer::{Status, shares_url};
 use futures_util::future::select_ok;

@@ -1,4 +1,12 @@
 //! The decision of a member with an empty data directory, from one round of its peers' responses.
+//!
+//! An address can lead to a foreign cluster. A `running` response therefore counts for a join only
+//! if its members, or its initial members, include the name and a peer URL that are listed for that
+//! address. It prevents forming either way.
+//!
+//! A member takes an ID that it has not reserved only from a record without a name, which an
+//! operator has added. Unless all other voters say that this ID is unused, it starts with an
+//! incomplete log.
 
 use std::collections::BTreeSet;
 
@@ -119,7 +127,7 @@ impl Round<'_> {
     /// Returns the forks in the log that member `id` is about to receive.
     pub fn forks_of(&self, id: u64) -> &[Fork] {
         let views = self.views().filter(|(_, view)| view.member(id).is_some());
-        // A peer that has joined through an earlier release knows none.
+        // A peer that has joined through Stele 0.1.0 may know none.
         let lists = views.map(|(_, view)| view.forks.as_slice());
         lists.max_by_key(|forks| forks.len()).unwrap_or_default()
     }

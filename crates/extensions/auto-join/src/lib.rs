@@ -1,5 +1,5 @@
-//! `--auto-join`: members with the same flags form a cluster, join it and replace their lost volumes.
-//! `docs/internals/auto-join.md` has the protocol and its safety argument.
+//! `--auto-join`: members with the same flags form a cluster, join it and replace their lost
+//! volumes. `docs/internals/safety.md` has the safety argument.
 //!
 //! * [`arrive`] runs before the member: it supplies the evidence for `data_dir::plan`, executes the steps
 //!   that precede the bootstrap, and finds an empty member's place in a cluster.

@@ -23,7 +23,7 @@ impl Role {
         bits ^ ((tag_of(bits) ^ self as u64) << 16)
     }
 
-    /// Returns the role for which an ID was reserved. Earlier releases wrote no tag.
+    /// Returns the role for which an ID was reserved. An ID from Stele 0.1.0 may have no tag.
     pub fn of_reserved(id: u64) -> Self {
         if tag_of(id) == Self::Standby as u64 {
             Self::Standby

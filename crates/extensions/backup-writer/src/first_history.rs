@@ -2,6 +2,10 @@
 //!
 //! Such a member may have started a history already: during a rolling update, two followers can
 //! both reach the leader, but not each other. It may also be gone for good, so the wait is limited.
+//!
+//! The member searches the store for such a history, and waits longer while that one is current. It
+//! never adopts it, because a restored cluster can have the same IDs. Two followers whose waits end
+//! at about the same time still start two histories, and the cluster later continues one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //!
 //! The backups of one cluster form a *history*: a log of increments, with a full copy from time to
 //! time. Each is a list of compressed pieces and a manifest, which is written last and names its
-//! predecessor by hash. `docs/internals/backup.md` has the format and the safety arguments.
+//! predecessor by hash. `docs/internals/backup-format.md` has the format.
 //!
 //! * [`store`] reaches a directory or an S3 bucket.
 //! * [`write`](mod@write) has the decisions of the member that writes.

@@ -1,7 +1,38 @@
 //! The web console at `/console/`: embedded files, and the JSON routes that they call.
 //!
-//! `docs/operating/console.md` describes what users see, and `docs/internals/console.md` the routes
-//! and the security rules. The browser's side is in `web/`.
+//! `docs/operating/console.md` describes what users see. The browser's side is in `web/`:
+//! JavaScript modules with JSDoc types, embedded without a build step.
+//!
+//! Every route is a `POST` with a JSON body, and may change between releases. `types.d.ts`
+//! describes the responses. Pages poll instead of holding streams, so the member keeps no state per
+//! page, and every response reflects the current permissions.
+//!
+//! # Security
+//!
+//! * A route accepts only `application/json` from the same origin, and no response has CORS
+//!   headers. Another site therefore cannot use a client certificate that the browser sends by
+//!   itself.
+//! * The token travels in the `Authorization` header. There are no cookies.
+//! * Listings are restricted to the caller's readable ranges inside the index, so neither counts
+//!   nor page cursors reveal other keys. Values and edits go through the ordinary `Range` and
+//!   `Txn`.
+//! * The content security policy allows only the console's own files, and forbids creating markup
+//!   from strings.
+//! * Each entry of the browser's history records its user, so that the next user does not see a
+//!   key's name in the address.
+//!
+//! # Working on it
+//!
+//! ```text
+//! npm ci
+//! npm run check     # Biome, tsc, and whether web/vendor matches the lock file
+//! npm run format
+//! npm run vendor    # after `npm install` has updated uPlot or jsdiff
+//! SCREENSHOTS=/tmp cargo test --workspace --test e2e operations::console   # needs chromium
+//! ```
+//!
+//! Add a new file to `src/files.rs`. Add a new route to `src/api/route.rs`, and to the lists in
+//! `commands/console/guard.rs` of `etcdctl`.
 
 #![expect(
     clippy::disallowed_methods,

@@ -136,7 +136,7 @@ impl Reporter {
         Some(report)
     }
 
-    /// Fetches a peer's top lists. Returns `None` if it runs etcd or an older release of Stele.
+    /// Fetches a peer's top lists. Returns `None` if it lacks the route, as etcd does.
     pub(crate) async fn fetch_top(
         &self,
         peer_urls: &[String],

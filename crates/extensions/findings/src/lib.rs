@@ -4,6 +4,9 @@
 //! outcome of a few reads. [`Facts::diagnose`] gives each member one [`Condition`], and returns one
 //! [`Finding`] for each cause.
 //!
+//! A new finding needs a row in the table test, and an end-to-end test in `operations::status` or
+//! `operations::console::advice` that runs its command.
+//!
 //! Architecture invariant: a diagnosis is a pure function of the facts. This crate reads no clock and
 //! makes no request of its own, so that the command and the console cannot disagree about them.
 

@@ -1,5 +1,20 @@
 //! `--initial-auth-file`: seeds a cluster that has no users, and withholds the member from clients
-//! until authentication is enabled. docs/internals/auth.md#seeding has the safety argument.
+//! until authentication is enabled.
+//!
+//! The leader proposes ordinary auth entries. It adds the user `stele-initial-auth`, adds the
+//! file's roles and users, enables authentication, and deletes that user, which thus marks an
+//! interrupted seeding. The record `authEnabled` is absent until authentication is first enabled,
+//! and so tells `auth disable` from a cluster that never had authentication.
+//!
+//! * **No client comes first.** Until the seeding is done, the member serves no client, and a voter
+//!   does not publish itself. A member acts, or refuses to start, only after a linearizable read,
+//!   because its own auth store may be outdated.
+//! * **Files never mix.** The proposals of an attempt are bound to its term. If it finds the
+//!   marking user, it first deletes all other users and roles. All entries but the last are
+//!   anonymous, so they have no effect once authentication is enabled.
+//! * **Some voter does the work.** The leader may lack the flag, so a follower asks for the
+//!   leadership when the auth revision stops rising. A leader that is still reading its file from a
+//!   pipe hands the leadership to another voter.
 
 mod seed;
 mod stage;

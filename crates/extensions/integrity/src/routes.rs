@@ -29,7 +29,7 @@ const NOTICE: Route = Route::post("/members/given-up");
 pub(crate) const ALL: [Route; 3] = [DIGESTS, RECORDS, NOTICE];
 
 const CONDITION_HEADER: HeaderName = HeaderName::from_static("x-stele-integrity");
-/// `[index,term,revision,keys]`. Earlier releases would reject another field in the body.
+/// `[index,term,revision,keys]`. Some builds of Stele 0.1.0 would reject another field in the body.
 const FINGERPRINT_HEADER: HeaderName = HeaderName::from_static("x-stele-fingerprint");
 /// A list of such fingerprints. Releases up to 0.1.2 do not send it.
 const EARLIER_HEADER: HeaderName = HeaderName::from_static("x-stele-earlier-fingerprints");
@@ -43,7 +43,8 @@ pub(crate) struct IntegrityReport {
     pub digests: Vec<(u64, u32)>,
     /// `None` from etcd, and from a Stele release that neither reports a condition nor serves records.
     pub condition: Option<Condition>,
-    /// The state of the keys after the last applied entry; `None` from etcd and earlier releases.
+    /// The state of the keys after the last applied entry; `None` from etcd and some builds of
+    /// Stele 0.1.0.
     pub fingerprint: Option<Fingerprint>,
     /// Some fingerprints before that one, newest first.
     pub earlier: Vec<Fingerprint>,

@@ -1,5 +1,5 @@
-//! Detection of a split: two working clusters with one cluster ID, as after two members of a cluster
-//! were both forced (docs/internals/integrity.md#split-clusters).
+//! Detection of a split: two working clusters with one cluster ID, as after two members of a
+//! cluster were both forced.
 //!
 //! Each side has removed the other, so they exchange no Raft messages. A member therefore checks
 //! the peer URLs of the members that the forks in its log have removed. It only reports, because it

@@ -1,8 +1,11 @@
 //! Withdrawal: a member serves no data while its keys differ from those of an agreeing majority of
-//! the voters (docs/internals/integrity.md#divergence).
+//! the voters.
 //!
 //! The minority may be right, so this is a quarantine that changes no data and leads to no shutdown.
 //! A withdrawn voter is no evidence against another, so a withdrawal always leaves a majority serving.
+//!
+//! A withdrawn member lets the other voters campaign first, and hands the leadership over once one
+//! of them has caught up. It sends no snapshot, which would turn the minority into the majority.
 
 use go_compat::Hex;
 use member::extension::{Condition, Withdrawal};

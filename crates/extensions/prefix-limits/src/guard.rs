@@ -1,4 +1,6 @@
 //! The decision on a write, before it is proposed.
+//!
+//! A refusal in apply would diverge from etcd members.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The extensions that every member runs, and the handles that each of them gets
-//! (docs/internals/extensions.md). The server and the simulator both call [`assemble`].
+//! The extensions that every member runs, and the handles that each of them gets. The server and
+//! the simulator both call [`assemble`].
 
 use std::sync::Arc;
 

@@ -10,8 +10,8 @@
 //!   caller.
 //!
 //! Entries, messages and hard states are etcd's ([`api::raftpb`]); the types of the `raft` crate
-//! are not exposed. See `docs/internals/consensus.md` for the rules and
-//! `docs/internals/decisions/0001-raft-core.md` for the choice of crate.
+//! are not exposed. `docs/internals/safety.md` has the order of the outputs and the adaptations to
+//! that crate, and `docs/internals/decisions.md` the reasons for choosing it.
 //!
 //! Architecture invariant: entry data is opaque; this crate knows nothing about etcd's requests.
 

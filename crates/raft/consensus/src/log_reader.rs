@@ -2,6 +2,9 @@
 //!
 //! They share no lock with the log thread while they read, so a slow or hung read delays no write.
 //! There are two, because clients wait for apply, which must not queue behind a lagging follower.
+//!
+//! If a read for a follower fails or hangs, the leader compacts that entry and sends a snapshot.
+//! Apply has no such alternative: it repeats a failed read, and waits for a hung one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

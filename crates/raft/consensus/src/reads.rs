@@ -2,6 +2,11 @@
 //!
 //! Requests that arrive during a round share the next one. On the leader this includes requests
 //! from other members, so one round of heartbeats confirms its leadership for all of them.
+//!
+//! A round's request is resent at intervals, when a leader becomes known, and at the first commit
+//! of a term, because `raft` drops requests before that commit. As in etcd, a round that has lasted
+//! an election timeout fails at a change of leader. No heartbeats are needed if the leader is the
+//! sole voter, or forms a quorum with the requesting voter.
 
 use std::mem;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Peer reachability tracking.
+//!
+//! The time since a peer became active validates membership changes, and chooses a leader's
+//! successor at a stop.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

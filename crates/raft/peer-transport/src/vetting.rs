@@ -17,6 +17,10 @@
 //! A stream is vetted when it opens, because it leads to one process for its whole life. Its messages
 //! wait meanwhile, and a later change of leader costs nothing. A peer that does not respond passes,
 //! unless it is already suspected.
+//!
+//! A survivor that cannot dial the new leader, or that had never published itself, therefore
+//! follows it as etcd does. One that was paused as the leader sends to the new members until it
+//! steps down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

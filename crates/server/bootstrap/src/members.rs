@@ -1,5 +1,5 @@
-//! Membership recovery at a restart: checks the database's members against the snapshot and the WAL
-//! (docs/internals/membership.md).
+//! Membership recovery at a restart: checks the database's members against the snapshot and the
+//! WAL.
 
 use backend::{Backend, Position, Source};
 use data_dir::snapshot_members;

@@ -1,4 +1,4 @@
-//! The choice of the release for `--act-as-release=auto` (docs/internals/old-releases.md).
+//! The choice of the release for `--act-as-release=auto`.
 //!
 //! A cluster version is *agreed* if it is above 3.0, which is also the placeholder of a new cluster
 //! whose members have not all started. A choice that is too high can end the rollback, so a member

@@ -1,9 +1,19 @@
-//! The part of a start's plan that lets a member leave a full volume behind
-//! (docs/internals/wal-format.md).
+//! The part of a start's plan that lets a member leave a full volume behind.
 //!
 //! A WAL segment can be deleted only after a snapshot. A running member commits its database for
 //! that, which may need the very space that the segment takes. A start needs no commit, because it
 //! can take the snapshot at the position that the database already has.
+//!
+//! 1. The `.snap` file is written, if it fits.
+//! 2. A hard state with the database's index as committed, and the snapshot record, are appended
+//!    and synced. They take about 150 bytes, of the segment's last block or of the preallocated
+//!    blocks that opening the WAL has freed.
+//! 3. The earlier segments are deleted, oldest first.
+//! 4. The `.snap` file is written, if it did not fit before.
+//!
+//! After a crash at any step, Stele and etcd 3.7 start from the old record or from the new one.
+//! Only etcd 3.6 needs the file, so the next start that has room writes it, or takes a new
+//! snapshot.
 
 use membership::Version;
 use wal::Recovered;

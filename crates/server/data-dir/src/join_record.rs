@@ -38,8 +38,8 @@ pub struct JoinRecord {
     /// The last start had `--force-new-cluster`, and has obeyed or ignored it.
     #[serde(default)]
     pub is_force_spent: bool,
-    /// An earlier release has forced a cluster without removing any member. That is now recorded
-    /// as a [`Fork`](crate::Fork).
+    /// A build of Stele 0.1.0 has forced a cluster without removing any member. Later ones record
+    /// that as a [`Fork`](crate::Fork).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_forced_alone: bool,
 }

@@ -1,5 +1,5 @@
 //! The data directory: its layout, owner and markers, the staging of new content, forcing a new
-//! cluster, and the plan of its member's start (docs/internals/data-directory.md).
+//! cluster, and the plan of its member's start.
 //!
 //! Architecture invariant: the server and `etcdutl` take these rules from here, so nothing here
 //! depends on flags, the network or a running member.

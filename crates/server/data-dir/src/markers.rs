@@ -3,6 +3,8 @@
 //!
 //! This module has their names, and what a copy or a restore does with them. Only this crate reads
 //! or writes their bytes; [`LocalState`](crate::LocalState) has most of their content.
+//!
+//! A copy and a restore find the markers by their names, so list a new one in `Marker::NAMES`.
 
 use std::path::PathBuf;
 

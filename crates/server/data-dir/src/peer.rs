@@ -54,7 +54,8 @@ pub struct Survivor {
     pub cluster_id: u64,
     /// The member's ID.
     pub id: u64,
-    /// The index of its last committed entry. Earlier releases report that of their database.
+    /// The index of its last committed entry. Some builds of Stele 0.1.0 report that of their
+    /// database.
     pub applied: u64,
     /// Whether its log is incomplete, so that it does not vote.
     pub is_catching_up: bool,
@@ -114,7 +115,7 @@ pub struct View {
     /// The cluster's initial members, if it is one of them.
     #[serde(with = "member_list")]
     pub initial: Vec<Member>,
-    /// The forks in its log. Earlier releases report none.
+    /// The forks in its log. Some builds of Stele 0.1.0 report none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forks: Vec<Fork>,
     /// The removals by a quorum that it has recorded. Releases up to 0.1.2 report none.

@@ -1,11 +1,22 @@
 //! The plan of a start: whether a member may start, whether it forces a new cluster, whether it
-//! votes, and whether it gives up its data (docs/internals/startup.md).
+//! votes, and whether it gives up its data.
 //!
 //! [`plan`] reads no file, clock or network. The server executes its result, `etcdutl check` prints
 //! it, and the model check calls it. It has two rules, and only the operator can overrule them:
 //!
 //! * A member never votes with a log that may lack acknowledged entries.
 //! * A member sets data aside only on proof that its cluster has it.
+//!
+//! A *gap* means that the log may lack entries or votes that the member has acknowledged. The
+//! marker `incomplete-log` records it until the member has caught up. A start finds one in these
+//! cases:
+//!
+//! * The log ends before the database, unless a leader sent that database.
+//! * There is no log, although the peers know the member's ID as started.
+//! * The log is a sole voter's, although a peer reports another voter or leader.
+//!
+//! The bootstrap completes the survey as it opens the files, because reading a long WAL twice would
+//! slow down every restart.
 
 mod forcing;
 mod proof;

@@ -3,6 +3,15 @@
 //! Reads do not go through the log, so the member's state can change between a check and its read.
 //! A result is released only if the caller has the permission both before and after the read, and no
 //! check counts that ran while a snapshot was replacing the keys and the permissions.
+//!
+//! Both directions matter. New keys must not meet old permissions, which may lack a revocation. Old
+//! keys must not meet new permissions, because a secret may have been deleted before a grant.
+//!
+//! Some responses have key names from other members, which may be newer than this member's
+//! permissions, so it catches up before it shows them. `LeaseTimeToLive` must stay available on a
+//! lagging follower, as in etcd, and waits only if a Stele leader reports a newer auth revision.
+//!
+//! As in etcd, a watcher is checked only at its creation, and keeps its events after a revocation.
 
 use std::time::Duration;
 

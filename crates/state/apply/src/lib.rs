@@ -2,7 +2,21 @@
 //!
 //! [`StateMachine`] owns all state that a log entry may change (keys, leases, alarms, users,
 //! membership) and changes it in one deterministic step per entry, so two members with the same log
-//! hold the same data. The rules are described in `docs/internals/apply.md`.
+//! hold the same data.
+//!
+//! Every entry advances the consistent index. Some cannot be applied, such as a cluster version
+//! above the member's own. The member then stops before the index advances, so that another binary
+//! can resume at that entry. After a restart, Raft redelivers entries at or below the consistent
+//! index, and they change nothing.
+//!
+//! A request passes these steps in order:
+//!
+//! 1. A CORRUPT alarm for any member rejects key-value requests, lease grants and revocations.
+//! 2. A NOSPACE alarm rejects puts, lease grants, and transactions with a put in either branch.
+//! 3. The user in the entry's header must hold the required permissions now.
+//! 4. The request is executed.
+//! 5. If it did not fit the quota beforehand, the response becomes an error and the member proposes
+//!    the NOSPACE alarm. The change stays, because file sizes differ between members.
 //!
 //! Architecture invariant: this crate does not read clocks, draw random numbers, wait, or depend on
 //! the network or threads. Follow-up work for the member is returned as an [`Effect`].

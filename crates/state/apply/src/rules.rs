@@ -1,5 +1,24 @@
 //! Apply rules by cluster version. While the cluster version is old, entries must have the effect
-//! that they have on members of that release (docs/internals/old-releases.md).
+//! that they have on members of that release.
+//!
+//! Cluster version 3.0 selects the current rules, because a new cluster of any release has it until
+//! all members have reported their versions. etcd has also changed some rules in patch releases. A
+//! member makes the current checks before it proposes, so the patch matters only for requests that
+//! an old member proposes.
+//!
+//! Up to 3.4, etcd checks no permissions during an alarm, unless it has restarted or received a
+//! snapshot since. The outcome here must not depend on restarts, so it follows the members that
+//! kept running.
+//!
+//! These faults of old releases are not copied:
+//!
+//! * A transaction whose range fails or is not permitted is rejected, as on the old member that
+//!   proposed it.
+//! * Every active alarm is enforced, not just one type.
+//! * A role's permissions are sorted as by Go 1.19 and later. Older builds can order equal keys
+//!   differently in a role with more than six permissions.
+//! * A compaction keeps a deletion at exactly its revision. `HashKV` omits that record, so the
+//!   hashes agree.
 
 use api::etcdserverpb as pb;
 use auth::{Caller, LeaseKeys, Permissions};
@@ -52,7 +71,7 @@ impl Rules {
         }
     }
 
-    /// Returns whether the CORRUPT alarm has an effect. Earlier releases only store it.
+    /// Returns whether the CORRUPT alarm has an effect. Up to 3.2, etcd only stores it.
     fn enforces_corrupt_alarm(self) -> bool {
         self.0 >= Version::V3_3
     }

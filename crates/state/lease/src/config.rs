@@ -17,8 +17,8 @@ pub const MAX_CHECKPOINTS_PER_ENTRY: usize = 1000;
 /// Maximum number of checkpoint entries that the caller should propose per [`SCAN_INTERVAL`].
 pub const MAX_CHECKPOINT_ENTRIES_PER_SCAN: usize = 500;
 
-/// Options of a lessor. All members of a cluster need the same `min_ttl`, because the raised
-/// value is what they store (see `docs/internals/lease.md`).
+/// Options of a lessor. All members of a cluster need the same `min_ttl`, because the raised value
+/// is what they store.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Minimum TTL in seconds. A shorter requested TTL is raised to it.

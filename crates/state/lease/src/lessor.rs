@@ -50,7 +50,7 @@ pub struct Expired {
     pub more: bool,
 }
 
-/// All leases of a member. See `docs/internals/lease.md`.
+/// All leases of a member.
 ///
 /// The log determines which leases exist and which keys are attached to them, so this state is
 /// equal on all members. Timers run only on the primary (the leader) and are not replicated. All

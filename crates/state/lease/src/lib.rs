@@ -1,5 +1,5 @@
-//! Leases, which delete their attached keys unless they are renewed. The rules are in
-//! `docs/internals/lease.md`.
+//! Leases, which delete their attached keys unless they are renewed. `docs/internals/safety.md`
+//! shows why none ends early.
 //!
 //! [`Lessor`] is a plain state machine that is independent of Raft, threads and requests. Calls
 //! that need the time take it as an argument. It is meant to be kept in a mutex: every call takes a

@@ -8,6 +8,12 @@
 //!
 //! A *fresh* round is one that was sent after the arrival. Only that shows that no successor had
 //! granted the lease by then, so a lease is never reported as gone on the strength of the window.
+//!
+//! An etcd follower answers a round only between its syncs, which can outlast the window. But a
+//! renewal that it forwards shows that it had not voted in a later term when the client sent it.
+//! With at most three members, no learner and no pending membership change, it forms a quorum with
+//! the leader, which then needs no round, except during a handover. The request does not name its
+//! sender, so a removed etcd member that still runs counts too.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The calls from the frontends to the audit log.
+//!
+//! Apply cannot audit, because it has no addresses and repeats entries after a restart. A record
+//! includes the text of the call's error, so that text must not quote a value or a password.
 
 use std::any::Any;
 use std::fmt::Debug;

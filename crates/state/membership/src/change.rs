@@ -1,4 +1,7 @@
 //! Membership changes and their encoding as conf changes.
+//!
+//! A change is validated when it is applied, in etcd's order and with its errors. Removing the last
+//! voter always fails. etcd members crash on such an entry, so Stele never proposes one.
 
 use api::raftpb::{ConfChange, ConfChangeType};
 

@@ -7,7 +7,7 @@
 //! Architecture invariant: no network, clock, threads or gRPC. Records are written through the
 //! [`backend::Records`] trait, and host names are resolved by a function that the caller passes in.
 //!
-//! See `docs/internals/membership.md` for the rules.
+//! `docs/internals/data-formats.md` specifies the IDs and the records.
 
 mod change;
 mod conf_state;

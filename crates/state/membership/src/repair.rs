@@ -5,8 +5,7 @@
 //! promotions or names. Later releases inherited those records.
 //!
 //! A record is changed only if one of these bugs explains the difference and no evidence
-//! contradicts the result. The outcome depends only on the files, never on flags. See
-//! `docs/internals/membership.md`.
+//! contradicts the result. The outcome depends only on the files, never on flags.
 
 use std::collections::{BTreeMap, BTreeSet};
 

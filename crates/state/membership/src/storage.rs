@@ -95,7 +95,8 @@ pub fn detect_storage_version(source: &dyn Source) -> Result<Version, StorageVer
 /// Checks that a binary of version `server` can open data of version `storage`. It must know the
 /// rules of every minor version between them.
 pub fn check_storage_version(storage: Version, server: Version) -> Result<(), StorageVersionError> {
-    // Earlier releases can open data of version 3.5: they ignore its term and conf state.
+    // Releases of etcd before 3.5 can open data of version 3.5: they ignore its term and conf
+    // state.
     let server = server.max(Version::V3_5);
     plan_storage_migration(storage, server.cluster(), server, None).map(|_| ())
 }

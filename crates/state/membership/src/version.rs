@@ -1,4 +1,8 @@
 //! Versions and the choice of the cluster version.
+//!
+//! A new cluster takes the lowest version of its members, or 3.0 while one is unknown. Later the
+//! cluster version changes only if all are known: it rises to the lowest, or falls by one minor
+//! version to the target of a downgrade.
 
 use std::fmt;
 use std::str::FromStr;
@@ -126,7 +130,7 @@ fn number(text: &str) -> Option<u32> {
         .flatten()
 }
 
-/// The next action of the leader's version monitor; see `docs/internals/membership.md`.
+/// The next action of the leader's version monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionDecision {
     /// Nothing to propose.

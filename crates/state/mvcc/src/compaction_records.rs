@@ -3,6 +3,10 @@
 //! etcd reads every record for that. The index has each record's position, length and checksum, which
 //! give the same hash, so a compaction normally reads only the leaves that it deletes from. It scans
 //! the file instead if the file may differ from the index, or if the hash is meant to reveal that.
+//!
+//! The file may differ once the process has seen a corrupt or missing record. It may then have a
+//! record at a wrong position, which the index lacks, and which could bring a deleted key back at
+//! the next start.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

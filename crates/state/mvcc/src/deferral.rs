@@ -1,4 +1,7 @@
 //! The allowance that decides which pairs of a response are read at once, and which are deferred.
+//!
+//! gRPC announces a message's length, so deferred pairs are measured in the index before they are
+//! read.
 
 use in_flight::InFlight;
 

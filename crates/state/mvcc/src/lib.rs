@@ -4,7 +4,7 @@
 //! [`Store`] can be read from any thread; [`Writer`] belongs to the apply thread. The in-memory
 //! index holds every change of every key since the last compaction. The records are in the
 //! backend's `key` bucket, and the current values of live keys are also cached in memory, up to a
-//! budget. See `docs/internals/mvcc.md`.
+//! budget. `docs/internals/data-formats.md` specifies the records and the hashes.
 //!
 //! **Architecture invariants:**
 //!

@@ -43,7 +43,8 @@ pub struct RangeOptions {
     pub sort_target: SortTarget,
     /// Omit values. As in etcd 3.7, leases are omitted too unless the result is sorted by value.
     pub keys_only: bool,
-    /// With `keys_only`, keep the leases in any order, as earlier releases do. That reads the records.
+    /// With `keys_only`, keep the leases in any order, as etcd does before 3.7. That reads the
+    /// records.
     pub keeps_leases: bool,
     /// Return only the count.
     pub count_only: bool,

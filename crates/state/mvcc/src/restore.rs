@@ -4,6 +4,9 @@
 //! They then collect the changes of each key, one partition each. Finally each partition is sorted
 //! into leaves. The chunks are processed in batches, so that only one batch of records is in memory
 //! at a time.
+//!
+//! The rebuild fails if the revisions do not ascend in the tree, because a corrupt one would
+//! otherwise decide which change of a key is the latest.
 
 use std::sync::Arc;
 use std::thread;

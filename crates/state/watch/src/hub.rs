@@ -54,7 +54,7 @@ impl Default for Config {
     }
 }
 
-/// A member's watch subsystem. See `docs/internals/watch.md`.
+/// A member's watch subsystem.
 ///
 /// The apply thread publishes revisions and the frontends open streams. The dispatcher thread
 /// routes events to the streams, and the history thread reads the store for watchers that lag

@@ -1,4 +1,20 @@
 //! The dispatcher's state for each watcher and stream.
+//!
+//! # Header revisions during a catch-up
+//!
+//! etcd sends an unsynced watcher up to 1,000 matching revisions in one response of any size, with
+//! the store's revision in the header. A client that resumes after the header revision therefore
+//! skips events only if it is further behind than that. Stele ends a response earlier, to bound its
+//! memory, and chooses the header so that such a client skips no more than with etcd:
+//!
+//! | Response | Header revision |
+//! |---|---|
+//! | Its batch reaches the position at which it was read | that position |
+//! | It has 1,000 revisions, and ends where etcd's would | that position, as etcd's tests expect |
+//! | Any other | the revision of its last event |
+//!
+//! A response of the second kind leaves the header ahead of the events. A graceful stop therefore
+//! ends that watcher's stream only after a response has closed the gap, or with the grace period.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

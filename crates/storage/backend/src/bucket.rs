@@ -1,7 +1,7 @@
 //! Top-level buckets of the database.
 
-/// One of the ten top-level buckets of etcd's database. `docs/internals/backend.md` lists their
-/// contents.
+/// One of the ten top-level buckets of etcd's database. `docs/internals/data-formats.md` lists
+/// their contents.
 ///
 /// The variants are sorted bytewise by name, which is the order that hashing and copying use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

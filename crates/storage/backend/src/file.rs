@@ -1,4 +1,14 @@
 //! Reads from the database file. All lookups and scans of committed data go through this module.
+//!
+//! The kernel reads nothing ahead while a member serves, so each reader requests its own pages. A
+//! lookup requests only those that it needs. A short or scattered range requests a few leaves at a
+//! time, because the WAL's syncs queue behind them. A longer range or a scan also requests the part
+//! of the file behind each page.
+//!
+//! An access to an unreadable page of the mapping kills the process. The scrubber, snapshots,
+//! backups, hashes and defragmentation therefore load each page with a system call first, and
+//! report its error. A client's read or a commit still ends the member, as in etcd. So does a
+//! compaction, because a member that could not compact would raise NOSPACE for the whole cluster.
 
 use bytes::Bytes;
 

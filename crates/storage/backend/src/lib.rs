@@ -4,8 +4,7 @@
 //! accumulate in an open batch. A batch is sealed, which makes it immutable, only at an entry
 //! boundary and together with the position of that entry. The commit thread writes sealed batches
 //! to the file, many per commit. Readers see a merged view of the current entry, the open batch,
-//! the sealed batches and the latest committed state of the file. See `docs/internals/backend.md`
-//! for details.
+//! the sealed batches and the latest committed state of the file.
 //!
 //! **Architecture invariants:**
 //!

@@ -3,6 +3,10 @@
 //! While clients write, a job rests for a share of the time that its own work has taken, so the pace
 //! follows the disk, also if that becomes slower meanwhile. The rests let the disk's queue drain. What
 //! keeps the WAL's syncs short is that each job has only a small write in flight.
+//!
+//! No job has a rate in bytes per second. That would suit only one kind of disk, and a job that
+//! takes much longer than on etcd misses its caller's timeout, or holds up compactions until the
+//! quota is full.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,10 @@
 //! Rebalancing and spilling: merges underfull nodes, [splits](crate::split) oversized ones and allocates pages for
 //! each part. This module writes nothing. The bounds in [`crate::growth`] depend on its rules.
+//!
+//! Deleting nearly all keys of a subtree can reduce it to a chain of branches with one child each.
+//! Merging the top of the chain with its sibling is not enough, because the next branch keeps its
+//! single child. A merge of two branches therefore continues downwards, with the children that have
+//! become neighbors.
 
 use crate::changes::{BucketId, Changes, ROOT_BUCKET, Root};
 use crate::encode;

@@ -4,6 +4,16 @@
 //! the lowest names are deleted until the configured number remains. The pass stops at a locked
 //! segment, because a running member needs that one and all later ones.
 //! [`make_room`] goes below that number.
+//!
+//! Any unlocked segment can go, and the result is a directory that `--max-wals=1` could have left:
+//!
+//! * A restart needs none. A local snapshot releases segments only after the database commit, the
+//!   `.snap` file, the commit index and the record are synced. A received one has a synced
+//!   `.snap.db` instead of the commit. Every segment repeats the metadata and the hard state.
+//! * At a start, deletion waits until replay has found the snapshot record and synced the log,
+//!   since a killed process may have left that record in the page cache.
+//! * No read begins in one, because a release first removes the segment from the readers' index. A
+//!   read that has already begun keeps its file open.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

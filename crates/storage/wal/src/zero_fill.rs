@@ -5,6 +5,9 @@
 //! at once leaves one such commit for all of them.
 //!
 //! The file's content does not change, because unwritten blocks read as zeros too.
+//!
+//! Filling a whole segment at once would stall the syncs of other members on the same disk. Only
+//! ext4 and XFS are filled, because zeros may use up the reservation on other file systems.
 
 use std::ops::Range;
 

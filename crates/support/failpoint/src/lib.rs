@@ -1,14 +1,19 @@
 //! Failpoints: places where fault-injection suites make a member panic, sleep or fail.
 //!
 //! The names, terms and control protocol are those of etcd's gofail builds, so upstream's suites
-//! work on a member built with `cargo build -p etcd --features failpoints`;
-//! `docs/internals/testing.md` describes them. These macros mark a failpoint in the code:
+//! work on a member built with `cargo build -p etcd --features failpoints`. These macros mark a
+//! failpoint in the code:
 //!
 //! * [`pass!`] and [`pass_async!`]: a point that execution passes;
 //! * [`fail!`]: a step that can be made to fail with a message;
 //! * [`on!`]: a boolean flag.
 //!
 //! Without the `on` feature they expand to nothing but a check that the name exists.
+//!
+//! `GOFAIL_FAILPOINTS="name=term;name=term"` activates failpoints at startup.
+//! `GOFAIL_HTTP=host:port` serves the control API, where `PUT /name` sets a term and `DELETE /name`
+//! clears it. A term is `panic`, `sleep("200ms")`, `return("message")`, `print` or `off`.
+//! `3*sleep(10)->30.0%panic` sleeps 10 ms three times, and then panics with 30% probability.
 //!
 //! Architecture invariant: the control endpoint never waits for the member. It responds on its own
 //! threads, without logging and without any lock that is held while a failpoint sleeps.

@@ -10,6 +10,9 @@
 //! A pool takes nothing back. Each holder watches its own client, and gives up if the client stalls
 //! while the pool [is contended](InFlight::is_contended).
 //!
+//! Amounts below 16 KiB per call or connection are not counted, so small requests touch no shared
+//! state.
+//!
 //! Architecture invariant: Raft, apply, lease renewals and health checks never wait for a pool.
 
 mod charge;

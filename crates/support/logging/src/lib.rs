@@ -2,7 +2,14 @@
 //!
 //! Other crates log through the `tracing` macros. This crate renders the events as etcd's JSON or
 //! console lines and writes them to the configured outputs. See `docs/operating/logging.md` for the
-//! rules, and `docs/internals/telemetry.md` for how to log lists, durations and IDs.
+//! rules. Spans are not logged. Wrap an ID in `Hex`, a duration in `GoDuration`, and a list or a
+//! struct in `Json`.
+//!
+//! The logger redacts the userinfo of every URL. Text that goes to standard error without it must
+//! pass through `redact_userinfo`. A URL parser may quote a piece of a password in its error, so
+//! wrap the parsing of a configured URL in `parse_hiding_userinfo`.
+//!
+//! Any exit path other than `fatal` and `panic` must call `flush`.
 //!
 //! Architecture invariant: only the binaries configure logging; libraries only emit events.
 //! Until [`init`] is called, [`emit`] passes records to the `tracing` subscriber, if there is one. A

@@ -11,6 +11,12 @@
 //!
 //! Outside a group, threads and tasks behave as usual, and such values are shared by the process.
 //!
+//! An embedded server needs the group because tokio discards a task that panics, and because a stop
+//! can release all files only if it waits for all threads. The group is inherited, because a
+//! parameter would appear in most constructors of a dozen crates. The compiler therefore does not
+//! enforce it: a thread from `std::thread::Builder` or a bare `tokio::spawn` escapes the group.
+//! Scoped threads need none, because their parent waits for them and sees their panics.
+//!
 //! Architecture invariant: nothing here changes the process. In particular, panics are caught where
 //! threads and tasks begin, without a panic hook.
 

@@ -7,6 +7,9 @@
 //! records that etcd finds. It gives all servers one deadline, so a silent server hides the next,
 //! unless it asks both at once and takes a public server's "no such name" for the answer. It also
 //! names every loopback address `localhost` without asking.
+//!
+//! The library cannot reach a name server at a link-local IPv6 address. There is no cache, and as
+//! with Go, DNSSEC requires a validating server.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! Each dimension is drawn on its own from the supported conditions, and most often near an ordinary
 //! value. The load is then limited to what etcd can be expected to sustain on the drawn disks and links.
 //! Some scenarios have a [`Theme`], which combines values that would rarely be drawn together.
+//!
+//! Faults that need several conditions at once are still rarely drawn, so keep those as saved
+//! scenarios. Save a file and not a seed, because any change here gives a seed another scenario.
 
 use super::scenario::{
     Command, Compaction, Fault, FaultKind, Holders, Link, Maintenance, Preload, Scenario, Watched,

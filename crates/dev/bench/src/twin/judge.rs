@@ -2,6 +2,14 @@
 //!
 //! Only *harm* counts: something that a user notices, and that can be counted. Percentiles are too
 //! noisy on a shared machine.
+//!
+//! A broken guarantee, such as a lost write or a stale read, fails at once on either side.
+//! Otherwise Stele is worse if its harm exceeds etcd's by a fifth plus that harm's tolerance. Such
+//! a scenario is a *suspect*, and is repeated. It becomes a *finding* if Stele's best run is still
+//! worse than etcd's worst.
+//!
+//! A scenario is *undecided*, and never counts as passed, if the cores were saturated, if etcd did
+//! not sustain the load before the first fault, or if etcd's run could not be set up or audited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -229,7 +237,7 @@ impl Pair {
 /// The doubt that a run alone can remove.
 pub const SATURATED: &str = "the cores were saturated";
 
-/// Harm that Stele causes on purpose. `docs/internals/twin.md` explains each entry.
+/// Harm that Stele causes on purpose. `docs/internals/testing.md` explains each entry.
 struct TradeOff {
     name: &'static str,
     harm: Harm,
@@ -583,7 +591,7 @@ pub mod tests {
 
     #[test]
     fn manual_explains_every_trade_off() {
-        let page = include_str!("../../../../../docs/internals/twin.md");
+        let page = include_str!("../../../../../docs/internals/testing.md");
         for TradeOff { name, .. } in TRADE_OFFS {
             assert!(page.contains(&format!("| {name} |")), "{name}");
         }

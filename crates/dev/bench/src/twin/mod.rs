@@ -2,7 +2,13 @@
 //!
 //! A *scenario* describes a cluster, a load and faults. It runs twice on real processes: on etcd
 //! alone, and with some or all members replaced by Stele. These two runs are a *pair*. The judge
-//! compares the harm that users would notice in each. `docs/internals/twin.md` is the manual.
+//! compares the harm that users would notice in each. `docs/internals/testing.md` explains how to
+//! run it.
+//!
+//! The data is in memory unless `--data-dir` is set, so that a sync takes exactly the drawn time.
+//! The search therefore cannot find faults that need a cold page cache, a disk with limited
+//! bandwidth, a full volume, or more than a few hundred megabytes of data. It has no authentication
+//! and no power cuts, and Stele never starts on files that etcd has written.
 
 mod cores;
 mod faults;

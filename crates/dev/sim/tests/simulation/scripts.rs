@@ -1,4 +1,4 @@
-//! Regression tests: shrunk scripts of runs that once failed.
+//! Regression tests: shrunk scripts, each of which exposes one fault.
 
 use sim::generate::Scenario;
 use sim::shrink::simulate_catching_panics;

@@ -57,7 +57,7 @@ pub struct Config {
     /// 3.4.16 responds before the watcher has caught up.
     pub progress_requests: bool,
     /// Whether a further watcher takes one response at a time, and resumes after its header
-    /// revision. Earlier releases of Stele make it skip events.
+    /// revision. Turn it off against Stele 0.1.0, which can make it skip events.
     pub resumes_from_headers: bool,
     /// Seed of all random choices.
     pub seed: u64,

@@ -1,9 +1,15 @@
-//! A model check of the starts of two and three members (docs/internals/startup.md).
+//! A model check of the starts of two and three members (docs/internals/safety.md#starts).
 //!
 //! `stateright` visits every state that a bounded number of faults and writes can reach. The model
 //! calls the production decisions: `data_dir::plan`, the record of forks, the round of an empty
 //! member, the admission of a joiner, and the choice of `etcdutl recover`. It has its own files,
 //! network and Raft.
+//!
+//! For each property, another test leaves out a safeguard and expects a counterexample.
+//!
+//! All members run this release with `--auto-join` and `--initial-cluster-state=existing`, except
+//! in one check of a second bootstrap. The model repeats the order in which the server executes a
+//! step, so a change of that order needs a change here.
 
 mod actions;
 mod recover;

@@ -62,9 +62,9 @@ pub struct Manifest {
     pub time: Time,
     /// In an increment, the leases and users of revisions below this one are approximate.
     pub exact_from: i64,
-    /// Absent in the manifests of earlier releases. Read it through [`Manifest::dating`].
+    /// May be absent in the manifests of Stele 0.1.0. Read it through [`Manifest::dating`].
     pub(crate) dating: Option<Dating>,
-    /// The `undated_until` of earlier releases, which is only read.
+    /// The `undated_until` of a manifest without `dating`, which is only read.
     #[serde(default, skip_serializing)]
     pub(crate) late_until: i64,
     /// The database's `storageVersion`.
@@ -73,7 +73,7 @@ pub struct Manifest {
     pub witnesses: Vec<Option<Id>>,
     /// Whether the pieces are encrypted.
     pub encrypted: bool,
-    /// Absent without encryption, and in the manifests of earlier releases.
+    /// Absent without encryption, and in some manifests of Stele 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recipients: Option<RecipientSet>,
     pub(crate) pieces: Vec<Piece>,

@@ -156,7 +156,7 @@ impl Chain {
         let recorded = last.as_ref().and_then(|manifest| manifest.origin);
         self.origin = recorded.or(history.origin()).or(self.origin);
         if self.origin.is_none() && !tips.is_empty() {
-            // Earlier releases did not record it.
+            // Manifests of Stele 0.1.0 may lack it.
             self.origin = History::list_group(store, history.id, 0)?.origin();
         }
         self.follow(history, tips.first(), last.as_ref());

@@ -1,4 +1,8 @@
 //! The choice of the member that writes. It only saves work: two writers at once are safe.
+//!
+//! A quarantined or withdrawn member does not write. One that has corrupt records, or whose keys
+//! differ from those of most voters, yields to a healthy one, which then makes a full copy. Among
+//! healthy members, those with the last writer's public keys come first.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,6 +4,9 @@
 //! history's ID is therefore kept in a file in each data directory, and passed between members. A
 //! snapshot does not contain that file, so a cluster that is restored from one starts a new
 //! history.
+//!
+//! A forced cluster keeps its ID, and still responds to the members that it has removed. Each
+//! report therefore lists its sender's members, and a member ignores a report that lacks it.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,9 @@
 //!
 //! Every member with a backup URL keeps a [`Journal`], so that it can take over at any time. The
 //! members exchange [`Report`]s and [`elect`] one of them, which runs the [`Writer`].
+//!
+//! The writer reads and uploads one piece at a time, so its memory does not depend on the write
+//! rate.
 
 mod chain;
 mod chunks;

@@ -4,6 +4,10 @@
 //! Such a member only continues unencrypted backups that are already in its store, and that belong
 //! to its cluster or to the one that it was restored from. An upgrade or a recovery then stops no
 //! backups, and a forgotten flag exposes no data in a new place.
+//!
+//! It writes nothing while it or a peer remembers encrypted backups, or a peer that can write has
+//! recipients. Only an unencrypted backup clears that memory, and only a member with the value
+//! `none` writes the first.
 
 use crate::catalog::{groups, history_ids};
 use crate::store::Store;

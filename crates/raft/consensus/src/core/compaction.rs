@@ -2,6 +2,9 @@
 //!
 //! The log keeps `Config::catchup_entries` applied entries. Its *tail* is the part that stays in memory:
 //! the newest `Config::catchup_bytes`. Followers keep one too, because each may be the next leader.
+//!
+//! Earlier entries are *evicted*, and read back from the WAL when they are needed. A member whose
+//! apply is slow or paused therefore keeps acknowledging appends, and only its WAL grows.
 
 use std::time::Duration;
 

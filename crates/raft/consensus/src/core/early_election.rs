@@ -3,10 +3,11 @@
 //! A voter ignores vote requests for an election timeout after hearing from its leader. Only its own
 //! evidence lifts that, so a leader is deposed only if a quorum has lost it.
 //!
-//! The leader may be alive, for example behind a tunnel that restarts, and no follower can tell. Its
-//! clients lose nothing by the election. A quorum confirms each read, a read in flight goes to the
-//! successor, and the member proposes its overwritten writes again. etcd and earlier releases do not
-//! do all of that, so the transport never reports them as down.
+//! The leader may be alive, for example behind a tunnel that restarts, and no follower can tell.
+//! Its clients lose nothing by the election. A quorum confirms each read, a read in flight goes to
+//! the successor, and the member proposes its overwritten writes again. A member promises all of
+//! that with the header `X-Stele-Early-Election`, and the transport never reports one without it,
+//! such as etcd, as down.
 //!
 //! That leader may renew leases for two more election timeouts. The successor extends all leases by
 //! as much, counted from its election, so none ends early however soon that election comes. The old
@@ -18,6 +19,9 @@
 //!
 //! A candidate syncs its WAL before it asks for pre-votes. If that disk hangs, it could not announce
 //! a new term, and would ignore a live leader of the old one until the disk recovers.
+//!
+//! Only a refused connection is evidence. A dead host, a deleted pod address or a proxy that keeps
+//! accepting connections costs the usual timeout.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,8 @@
 //! Proposals: when they are appended, forwarded, held or refused.
+//!
+//! A follower sends its responses and its forwarded proposals on one stream, so large writes can
+//! delay the responses for seconds. An etcd leader then hears no quorum and steps down. This leader
+//! counts each forwarded proposal as a sign of life.
 
 use std::collections::BTreeSet;
 

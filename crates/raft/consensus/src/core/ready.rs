@@ -1,4 +1,7 @@
 //! Ready handling: turns Raft's output into messages, persist jobs and apply batches.
+//!
+//! The leader announces each commit at once, because waiting for the next append would delay the
+//! followers' watch events.
 
 use raft::{StateRole, eraftpb};
 

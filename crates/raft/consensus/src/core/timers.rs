@@ -6,6 +6,9 @@
 //!
 //! A candidate with a fast disk has no slow sync of its own to go by. If a vote arrives after it has
 //! given up, its next attempt waits longer by the time that this vote took.
+//!
+//! A partitioned leader thus steps down within two election timeouts, six if its disk is slow, or
+//! ten if it is also transferring the leadership.
 
 use raft::StateRole;
 

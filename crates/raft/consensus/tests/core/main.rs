@@ -1,5 +1,5 @@
-//! Tests of the core's individual rules, and their shared fixtures. The letters in their names refer
-//! to the list of adaptations in `docs/internals/consensus.md`.
+//! Tests of the core's individual rules, and their shared fixtures. The letters in their names
+//! refer to the list of adaptations in `docs/internals/safety.md`.
 
 mod conf_changes;
 mod durability;

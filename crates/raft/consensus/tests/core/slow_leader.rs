@@ -498,7 +498,8 @@ fn leader_stays_while_entries_arrive_between_the_breaks() {
     assert_eq!(group.leader(), (1, 3));
 }
 
-/// Earlier releases send heartbeat responses to the other followers when entries do not arrive.
+/// Some builds of Stele 0.1.0 send heartbeat responses to the other followers when entries do not
+/// arrive.
 #[test]
 fn follower_ignores_heartbeat_responses() {
     let mut core = core(&[1, 2, 3], &[]);

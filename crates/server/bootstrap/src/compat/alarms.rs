@@ -2,6 +2,9 @@
 //!
 //! Releases before 3.5 store an alarm without advancing that index, and check no permissions while
 //! it is active. The entries that precede the alarm must still be checked when they are replayed.
+//!
+//! If an alarm was raised before the last snapshot and repeated after the consistent index, the
+//! repetition counts as its start.
 
 use std::collections::BTreeMap;
 

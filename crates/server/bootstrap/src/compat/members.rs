@@ -1,4 +1,4 @@
-//! Detection of old etcd members at startup (docs/internals/old-releases.md).
+//! Detection of old etcd members at startup.
 
 use api::raftpb::Entry;
 use backend::{Backend, Bucket};

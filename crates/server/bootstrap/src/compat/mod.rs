@@ -1,4 +1,4 @@
-//! The steps of a start that exist only for old etcd releases (docs/internals/old-releases.md).
+//! The steps of a start that exist only for old etcd releases.
 
 pub(crate) mod alarms;
 pub(crate) mod members;

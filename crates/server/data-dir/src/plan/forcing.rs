@@ -1,4 +1,12 @@
 //! Whether a member with data and `--auto-join` obeys `--force-new-cluster`.
+//!
+//! A member reports `forcing` before it asks its peers, and then `starting` until it has published
+//! itself in the forced cluster. It waits for every peer that is `starting`, and for a `forcing`
+//! one that ranks first: complete logs, then higher commit indexes, then lower IDs. Of several
+//! survivors that reach each other, one therefore forces, and the others see it lead.
+//!
+//! A forced start records that the flag is spent before it sends a message, and fails if it cannot.
+//! A crash therefore repeats the forcing only while nothing has joined.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -2,6 +2,9 @@
 //!
 //! [`step`] is the table of cases. The other functions establish whether the member was removed, and
 //! `proof` whether the cluster has its writes.
+//!
+//! A restarted member that learns of its removal before it has published itself starts over, so the
+//! outcome does not depend on which member boots first.
 
 use membership::{Member, Membership};
 

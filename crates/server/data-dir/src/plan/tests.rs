@@ -379,7 +379,7 @@ fn a_stored_removal_does_not_skip_the_question_to_the_peers() {
             Ok(Plan::Ask(_))
         ));
     }
-    // A peer that runs an earlier release reports no forks, and must not outvote one that does.
+    // A peer that runs Stele 0.1.0 may report no forks, and must not outvote one that does.
     let released = View {
         forks: Vec::new(),
         ..forced_at(0)

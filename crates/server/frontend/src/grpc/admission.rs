@@ -2,6 +2,9 @@
 //!
 //! The log and the apply thread are FIFO queues. Large writes wait in front of them instead, so that
 //! a small write is never behind more than a few. No other request waits for a turn.
+//!
+//! Each request costs only its own work, and a connection has no share, because a proxy or an API
+//! server carries many clients on one.
 
 use std::sync::Arc;
 use std::time::Duration;

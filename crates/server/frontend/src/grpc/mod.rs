@@ -2,11 +2,18 @@
 //!
 //! A request is processed in etcd's order: size check and decoding, the checks common to all
 //! methods (`services`), the quota, field validation ([`validate`]), and then the member behind
-//! [`member_api::Frontend`]. `docs/internals/frontend.md` lists the order.
+//! [`member_api::Frontend`].
 //!
 //! The framing (`frame`, `body`) is a thin custom layer over the `http2` crate. It decodes requests
 //! from the transport's buffers without copying, sends large lists in chunks, and rejects requests
 //! with the grpc-go messages that clients expect.
+//!
+//! Clients depend on how messages are framed. As in etcd, a stream sends its headers with its first
+//! message or its status, and each message starts a new DATA frame.
+//!
+//! The member checks permissions. For an operation that takes no caller, such as a compaction, the
+//! frontend calls `Auth::authorize` first, or `Auth::read_as` if the response reveals keys or their
+//! names. Put, Txn and Watch calls can resume inside the Ready loop, and must not block there.
 
 mod admission;
 mod auth;

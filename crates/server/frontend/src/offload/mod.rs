@@ -1,8 +1,11 @@
-//! Offloading: runs the costly work of one request on the `offload` threads, because a frontend thread
-//! serves many connections (docs/internals/frontend.md#costly-requests).
+//! Offloading: runs the costly work of one request on the `offload` threads, because a frontend
+//! thread serves many connections.
 //!
 //! * [`run`] offloads one step, such as decompressing a message.
 //! * [`movable`] offloads all of a call that follows its [`Detour`].
+//!
+//! Work is costly if it could take more than about a millisecond: decoding thousands of fields,
+//! decompressing, or transcoding a large JSON value. A large value alone is only copied.
 
 mod pool;
 

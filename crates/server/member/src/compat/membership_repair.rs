@@ -1,5 +1,7 @@
-//! Membership repair for a database received from the leader. A leader of 3.5 or older sends its `members` bucket with
-//! all its errors, and the correct membership in the Raft snapshot (docs/internals/membership.md).
+//! Membership repair for a database received from the leader. A leader of 3.5 or older sends its
+//! `members` bucket with all its errors, and the correct membership in the Raft snapshot.
+//!
+//! If the database is ahead of its snapshot and log, only missed promotions are repaired.
 
 use api::raftpb::Snapshot;
 use apply::Fatal;

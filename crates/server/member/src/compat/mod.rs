@@ -1,7 +1,18 @@
-//! Compatibility with members of older etcd releases (docs/internals/old-releases.md).
+//! Compatibility with members of older etcd releases.
 //!
 //! The baseline is the oldest release that must be able to apply this member's proposals. While it
 //! is old, the member proposes only entries that have the same effect on that release.
+//!
+//! A request that needs a newer release is rejected. These take another form:
+//!
+//! | Baseline before | Request | Form |
+//! |---|---|---|
+//! | 3.1 | linearizable read | preceded by a read through the log |
+//! | 3.4 | lease checkpoint | not proposed |
+//! | 3.5 | member attributes, cluster version | v2 request |
+//! | 3.5 | password | plain text, which each member hashes |
+//! | 3.5 | `AuthStatus` | served locally after a ReadIndex |
+//! | 3.7 | range at a past revision in a write transaction | read first, and left out of the entry |
 //!
 //! Architecture invariant: no other module of the member names a release.
 
@@ -110,7 +121,7 @@ pub(crate) fn has_storage_version(cluster: Version) -> bool {
 }
 
 /// Returns whether an upgrade must be followed by a snapshot: etcd 3.6 and later cannot replay the
-/// v2 requests that earlier releases log.
+/// v2 requests that its releases up to 3.5 log.
 pub(crate) fn upgrade_needs_snapshot(from: Version, to: Version) -> bool {
     from < Version::V3_6 && to >= Version::V3_6
 }

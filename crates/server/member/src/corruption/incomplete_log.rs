@@ -1,4 +1,5 @@
-//! An incomplete log (docs/internals/consensus.md#incomplete-log), with which the member does not vote.
+//! An incomplete log (docs/internals/safety.md#incomplete-log), with which the member does not
+//! vote.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,10 @@
-//! The boundary between the core and its extensions (docs/internals/extensions.md).
+//! The boundary between the core and its extensions.
 //!
 //! The core calls an extension through [`Extension`]. An extension reaches the core only through the
 //! handles that it gets from [`Host`], so the handles that it takes are the list of its permissions.
+//!
+//! The core keeps etcd's hash checks and alarms, and whatever apply needs to stay safe: the
+//! findings of corruption, their marker files, the apply pause and the incomplete log.
 
 mod host;
 mod peers;

@@ -15,9 +15,8 @@ type Waiters = Vec<Arc<Slot<ReadOutcome>>>;
 
 /// Linearizable reads that wait for their read index or for the apply thread to reach it.
 ///
-/// All reads that arrive while a ReadIndex round is in flight share the next one
-/// (docs/internals/consensus.md). The consensus node runs the rounds; this type only tracks their
-/// waiters.
+/// All reads that arrive while a ReadIndex round is in flight share the next one. The consensus
+/// node runs the rounds; this type only tracks their waiters.
 #[derive(Debug, Default)]
 pub struct PendingReads {
     state: Mutex<State>,

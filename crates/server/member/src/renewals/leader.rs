@@ -1,4 +1,8 @@
 //! Renewals on the leader: the waits that a decision asks for.
+//!
+//! A wait ends with the request timeout, with two exceptions. The wait for a round ends after one
+//! election timeout if no quorum has answered any round for three. The wait for a committed grant
+//! or revocation ends after a second once the WAL has that entry.
 
 use std::time::Instant;
 

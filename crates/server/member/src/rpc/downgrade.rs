@@ -1,4 +1,4 @@
-//! Downgrade API: moves the cluster to the previous minor release (docs/internals/membership.md).
+//! Downgrade API: moves the cluster to the previous minor release.
 
 use api::etcdserverpb as pb;
 use api::membershippb::DowngradeInfoSetRequest;

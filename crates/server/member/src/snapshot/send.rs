@@ -62,7 +62,7 @@ fn send(member: &Member, mut message: Message, is_last_resort: bool) -> Result<(
     check_data(member, is_last_resort)?;
     let image = if is_last_resort {
         let (image, list) = image_with_corrupt_records(member)?;
-        // etcd and earlier releases ignore the context of a snapshot message.
+        // etcd and some builds of Stele 0.1.0 ignore the context of a snapshot message.
         message.context = list;
         image
     } else {

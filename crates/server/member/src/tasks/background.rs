@@ -93,7 +93,7 @@ pub(crate) fn start(member: &Arc<Member>, config: &Config) {
         if is_published && update_peer_urls(&member, &config).await {
             incomplete_log::finish_catching_up(&member).await;
             member.serving.publish();
-            // `etcdutl migrate` may have taken the database back to an earlier release.
+            // `etcdutl migrate` may have taken the database back to an older storage version.
             member.signals.cluster_version.notify_one();
             let announce = async {
                 member.extensions.before_ready().await;

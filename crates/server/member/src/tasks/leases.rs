@@ -2,6 +2,9 @@
 //!
 //! A decision holds only in its term: the next leader restarts all timers and accepts renewals again, even if it is the
 //! same member. Every entry here is therefore appended in the term of the lessor that decided it, or not at all.
+//!
+//! A checkpoint is proposed again until it is applied or the term ends. The lease's renewals wait
+//! meanwhile, so that a clearing always follows the checkpoint in the log.
 
 use std::sync::Arc;
 

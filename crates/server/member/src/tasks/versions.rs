@@ -1,5 +1,5 @@
 //! Version monitors: the leader decides the cluster version, and each member moves its storage
-//! version towards it (docs/internals/membership.md).
+//! version towards it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

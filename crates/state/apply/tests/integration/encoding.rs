@@ -1,4 +1,4 @@
-//! Log entry encoding (docs/internals/apply.md), which must match etcd's byte for byte.
+//! Log entry encoding, which must match etcd's byte for byte.
 
 use api::etcdserverpb as pb;
 use api::membershippb as mpb;

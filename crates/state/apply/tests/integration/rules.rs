@@ -1,4 +1,4 @@
-//! Alarms, quota, leases, members, replay (docs/internals/apply.md).
+//! Alarms, quota, leases, members, replay.
 
 use primitives::Mutex;
 use std::sync::Arc;

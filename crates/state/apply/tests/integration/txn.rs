@@ -1,5 +1,4 @@
-//! Transactions: compares, validation of the chosen path, and execution order
-//! (docs/internals/apply.md).
+//! Transactions: compares, validation of the chosen path, and execution order.
 
 use api::Error;
 use api::etcdserverpb as pb;

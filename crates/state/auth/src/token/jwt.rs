@@ -1,4 +1,8 @@
 //! JSON Web Tokens.
+//!
+//! They are signed and verified with `aws-lc-rs`, the library that TLS uses. The JWT crates do not
+//! cover all of etcd's algorithms with it: `jsonwebtoken` 12 lacks ES512, `jwtk` and `josekit` need
+//! OpenSSL for it, and `jwt-simple` brings its own crypto library.
 
 use std::collections::HashMap;
 use std::io;

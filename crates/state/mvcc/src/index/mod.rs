@@ -1,4 +1,7 @@
 //! The in-memory index of every key's changes.
+//!
+//! A range read holds the index lock only to clone the root of the copy-on-write tree, and pins its
+//! revision against compaction.
 
 mod bulk;
 mod changed;

@@ -10,6 +10,10 @@
 //! * Without a backlog, the file holds only what etcd's would, and a write that does not fit raises
 //!   the alarm. Writes that are not certain to fit are tried one *step* for each commit, which bounds
 //!   how far they can exceed the quota.
+//!
+//! The goal is that Stele raises no alarm where etcd stays a tenth below its quota. A leader's
+//! writes wait before they are appended, while reads, renewals, deletions and compactions continue.
+//! A follower waits in apply, and so falls behind instead of raising the alarm.
 
 mod policy;
 #[cfg(test)]

@@ -276,7 +276,7 @@ pub fn parsed(kvs: &[RawKv]) -> Vec<KeyValue> {
     kvs.iter().map(RawKv::to_kv).collect()
 }
 
-/// Computes the hash specified in docs/internals/mvcc.md from the bucket's records alone.
+/// Computes the hash specified in docs/internals/data-formats.md from the bucket's records alone.
 pub fn naive_hash_kv(backend: &Backend, compacted: i64, until: i64) -> u32 {
     let records = records(backend);
     // Find each key's latest record at `until`; tombstones are filtered out below.

@@ -3,6 +3,10 @@
 //! The server does not need the name, so it hides it from rustls by changing the extension type to
 //! an unassigned one. Both sides must compute the same handshake transcript, so every hash and
 //! signature check restores the ClientHello to the bytes that the client sent.
+//!
+//! The restoring hash needs the whole ClientHello at the start of one input, which rustls does not
+//! promise; `tests/integration/handshake.rs` checks it. Such a name is still rejected if the
+//! ClientHello spans several records, or is repeated after a HelloRetryRequest.
 
 use std::borrow::Cow;
 use std::ops::Range;

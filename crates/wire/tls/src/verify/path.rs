@@ -1,5 +1,7 @@
 //! Certification path building and validation, by the rules of Go's `crypto/x509`.
-//! `docs/internals/decisions/0011-certificate-paths.md` says why no library does this.
+//! `docs/internals/decisions.md` says why no library does this.
+//!
+//! Anyone who can reach a listener can send a chain, so the search is bounded.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 

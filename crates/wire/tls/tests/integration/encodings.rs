@@ -2,6 +2,9 @@
 //!
 //! `interop/chaincheck` generates each case and prints what `crypto/tls` makes of it. A listener
 //! must reach the same verdict in a real handshake, and see the same common name and SANs.
+//!
+//! A failure names its case or seed. To get that case's certificates in hexadecimal DER, run
+//! `go run . encodings` or `go run . mutations COUNT` in `interop/chaincheck`.
 
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader};

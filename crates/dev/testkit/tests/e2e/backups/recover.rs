@@ -140,7 +140,7 @@ fn copies_from_before_and_after_a_restore_are_not_compared() {
     back_up(&server, &[]);
     server.stop();
     let old = server.data_dir().to_str().unwrap();
-    // Earlier releases restored a sole member with both its old cluster ID and the marker.
+    // Some builds of Stele 0.1.0 restore a sole member with both its old cluster ID and the marker.
     backup.run("restore", &["--output=s.db"]).ok();
     backup.run("restore", &["--data-dir=marked"]).ok();
     let restore =

@@ -34,8 +34,8 @@ async fn fill(server: &Server) {
     }
 }
 
-/// Leaves the first lower branch of the bucket `key` with only its first leaf. A compaction of an
-/// earlier release could leave that shape.
+/// Leaves the first lower branch of the bucket `key` with only its first leaf. A compaction by
+/// Stele 0.1.0 could leave that shape.
 fn cut_first_branch(path: &Path) {
     let options = OpenOptions {
         write: true,

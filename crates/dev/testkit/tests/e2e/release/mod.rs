@@ -1,4 +1,5 @@
-//! Checks that releases stay compatible and stable. Most take too long for CI, or need an earlier release.
+//! Checks that releases stay compatible and stable. Most take too long for CI, or need the last
+//! release of Stele.
 
 mod growth;
 mod routes;

@@ -58,7 +58,7 @@ async fn keeps_writes_replacements_and_backups() {
         cluster.move_leader(leader).await;
         let id = cluster.member_id(wiped).await;
         logs.stop(&mut cluster.servers[wiped], Signal::KILL);
-        // Only a joiner of the earlier release accepts clients while it is a learner.
+        // Only a joiner of the Stele release in `DIR` accepts clients while it is a learner.
         let is_earlier = cluster.servers[wiped].binary() == earlier;
         load.allow_learner(is_earlier.then_some(wiped));
         replace(&mut cluster, wiped).await;

@@ -1,4 +1,4 @@
-//! Measurement of what the split saves, for `docs/internals/decisions/0012-performance-trade-offs.md`.
+//! Measurement of what the split saves, for `docs/internals/decisions.md`.
 //!
 //! Two API servers, one with the overrides and one without, receive the same requests in turn.
 

@@ -1,9 +1,18 @@
 //! Slow leader: one that holds the cluster back, although its heartbeats arrive.
 //!
-//! An etcd leader falls silent during a sync, and its followers' pre-vote decides whether they can do
-//! without it. This leader does the same on purpose: it *pauses* while it has a [`Stall`]. It stays in
-//! its term and ignores vote requests, so a successor needs a quorum of the other voters. To Raft, a
-//! pause is a loss of messages. `docs/internals/decisions/0013-slow-leader.md` has the reasons.
+//! An etcd leader falls silent during a sync, and its followers' pre-vote decides whether they can
+//! do without it. This leader does the same on purpose: it *pauses* while it has a [`Stall`]. It
+//! stays in its term and ignores vote requests, so a successor needs a quorum of the other voters.
+//! To Raft, a pause is a loss of messages. `docs/internals/decisions.md` has the reasons.
+//!
+//! A paused leader stops its timers, drops its heartbeats and appends, and holds proposals. The
+//! stall is checked again on every tick, so a pause never outlasts it. A successor may be in the
+//! middle of its election when a pause ends, so the leader confirms its leadership before it
+//! appends again. Without pre-vote, a follower that times out during a pause ends the term, as it
+//! does during an etcd leader's sync.
+//!
+//! A hung database is a stall only once apply waits for it. Until then the member serves from
+//! memory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Model check of renewals. `stateright` visits every order of a bounded number of renewals,
 //! elections, revocations, checkpoints and seconds, with the production `Renewals` and `Lessor`.
+//!
+//! `docs/internals/safety.md` lists the properties. Further tests leave out one safeguard each, and
+//! expect a counterexample.
 
 mod world;
 
