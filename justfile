@@ -72,7 +72,7 @@ long:
 sim *args:
     cargo run --release -p sim -- {{args}}
 
-# Searches for conditions in which Stele does worse than etcd: `just twin [SECONDS] [SEED]` (docs/internals/twin.md).
+# Searches for conditions in which Stele does worse than etcd: `just twin [SECONDS] [SEED]` (docs/internals/testing.md).
 [group('long tests')]
 twin *args:
     cargo build --release -p etcd

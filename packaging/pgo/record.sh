@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Records the profile that the amd64 packages are optimized with (docs/internals/packaging.md).
+# Records the profile that the amd64 packages are optimized with (packaging/README.md).
 # This needs Go, rustup, micromamba and an idle x86-64 machine.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
