@@ -1,8 +1,8 @@
 //! Offline downgrade of the cluster version.
 //!
-//! An older release exits if it finds a higher cluster version in the database or in a WAL entry
-//! that it replays. Like `etcdctl downgrade enable`, this module lowers the record and saves a Raft
-//! snapshot, so that replay starts after those entries.
+//! An older release of etcd exits if it finds a higher cluster version in the database or in a WAL
+//! entry that it replays. Like `etcdctl downgrade enable`, this module lowers the record and saves
+//! a Raft snapshot, so that replay starts after those entries.
 
 use std::sync::Arc;
 

@@ -64,7 +64,8 @@ impl DataDir {
         if stale.is_empty() {
             return Ok(());
         }
-        // Stele and etcd 3.7 start from the last valid record, and older releases from the newest file.
+        // Stele and etcd 3.7 start from the last valid record, and etcd up to 3.6 from the newest
+        // file.
         wal.repeat_snapshot(start)?;
         let paths = stale.iter().map(|record| self.snap_file(record));
         for path in paths.filter(|path| fs.exists(path)) {

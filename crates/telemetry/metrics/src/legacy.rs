@@ -12,8 +12,8 @@ pub struct LegacyMetrics {
 }
 
 impl LegacyMetrics {
-    /// Registers the counters. Older releases use the store at startup, so with `is_old_release`
-    /// all series exist at once.
+    /// Registers the counters. Older releases of etcd use the store at startup, so with
+    /// `is_old_release` all series exist at once.
     pub(super) fn new(factory: &MetricFactory<'_>, is_old_release: bool) -> Self {
         factory.counter(
             "etcd_debugging_store_expires_total",

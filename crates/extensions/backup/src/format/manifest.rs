@@ -43,8 +43,8 @@ pub struct Manifest {
     pub history: Id,
     /// The history from which the cluster's data came, if that is known.
     pub parent: Option<Id>,
-    /// Where the history began, which no other object shows after retention. Absent if an earlier
-    /// release has deleted the beginning.
+    /// Where the history began, which no other object shows after retention. Absent if Stele 0.1.0
+    /// has deleted the beginning.
     pub origin: Option<Origin>,
     /// Its position in the history.
     pub sequence: u64,

@@ -451,7 +451,7 @@ fn lease_status(response: &Response<Bytes>) -> Result<(), ForwardError<LeaseErro
     })
 }
 
-/// Parses a `/version` response. Older releases report no storage version.
+/// Parses a `/version` response. Before 3.6, etcd reports no storage version.
 fn parse_versions(body: &[u8]) -> Result<Versions, String> {
     let value: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let text = |key: &str| value.get(key).and_then(Value::as_str).map(str::to_owned);

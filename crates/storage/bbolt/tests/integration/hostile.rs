@@ -250,7 +250,7 @@ fn truncated_file_is_rejected_or_valid() {
     }
 }
 
-/// Regression test from fuzzing: such a file passed every check, but no commit to it succeeded.
+/// A check must not pass a file to which no commit can succeed.
 #[test]
 fn unknown_element_flags_do_not_block_writes() {
     let mut bytes = samples()[0].clone();

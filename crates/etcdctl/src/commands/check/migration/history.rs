@@ -154,7 +154,8 @@ async fn round(
         && hashing.len() > 1
     {
         // If an idle cluster was compacted at its last revision, only 0 (the latest) yields a fresh
-        // hash: older releases reject that number, and newer ones may return a remembered hash.
+        // hash: older releases of etcd reject that number, and newer ones may return a remembered
+        // hash.
         let is_idle = may_use_latest && after.iter().all(|current| *current == revision);
         let requested = if is_idle { 0 } else { revision };
         let hashes = on_all(&hashing, async |target| {

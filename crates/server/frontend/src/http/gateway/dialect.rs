@@ -1,4 +1,4 @@
-//! Dialects of the JSON API: the prefixes and error formats of older releases.
+//! Dialects of the JSON API: the prefixes and error formats of etcd's older releases.
 
 use super::errors::ErrorStyle;
 use super::{ALPHA_PREFIX, BETA_PREFIX};
