@@ -2,7 +2,8 @@
 
 The manual links to files outside docs/, such as ARCHITECTURE.md and the chart's values, which mdBook does not publish.
 As a preprocessor of mdBook (no arguments), this script adds each linked file to the site as a page below repository/,
-and points the links there. `book.py check DIR` reports the dead links of a built site.
+and points the links there. It also appends the generated references that scripts/site.sh has written to
+target/reference. `book.py check DIR` reports the dead links of a built site.
 """
 
 import json
@@ -22,6 +23,9 @@ CODE_OR_LINK = re.compile(r"^ *```.*?^ *```|`[^`\n]*`|\]\((?P<target>[^)#:\s]+)(
 
 def site_path(file: str) -> str:
     """Returns the path on the site of a file in the repository."""
+    if file == "docs/SUMMARY.md":
+        # mdBook renders the summary as toc.html.
+        return "toc.md"
     if file.startswith("docs/"):
         return file.removeprefix("docs/")
     return f"repository/{file.removesuffix('.md')}.md"
@@ -66,6 +70,9 @@ def preprocess() -> None:
     for chapter in chapters(book["items"]):
         if chapter["path"]:
             chapter["content"] = relink(chapter["content"], f"docs/{chapter['path']}", outside)
+    pages = {chapter["path"]: chapter for chapter in chapters(book["items"])}
+    for section in Path(context["root"], "target/reference").iterdir():
+        pages[f"reference/{section.name}"]["content"] += section.read_text(encoding="utf-8")
     # The list grows during the iteration, because these files have links too.
     added = [outside_chapter(Path(context["root"]), file, outside) for file in outside]
     book["items"].append({"PartTitle": "Files in the repository"})

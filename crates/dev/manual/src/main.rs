@@ -1,20 +1,27 @@
 //! `manual DIR` writes the manual pages and completions of `etcd`, `etcdctl` and `etcdutl` into a
-//! directory. When run from the repository root, it also updates the pages in `docs/reference`.
+//! directory. When run from the repository root, it also updates the generated sections in `docs`.
+//!
+//! `manual --site DIR` writes only the sections that `packaging/book.py` adds to the site.
 
 // The generated files need not be durable.
 #![allow(clippy::disallowed_methods)]
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap_complete::Shell;
 
 fn main() -> ExitCode {
-    let Some(dir) = std::env::args_os().nth(1).map(PathBuf::from) else {
-        eprintln!("usage: manual DIR");
-        return ExitCode::from(2);
+    let args: Vec<_> = std::env::args_os().skip(1).collect();
+    let (dir, result) = match args.as_slice() {
+        [flag, dir] if flag == "--site" => (dir, write_site(Path::new(dir))),
+        [dir] if dir != "--site" => (dir, write_all(Path::new(dir))),
+        _ => {
+            eprintln!("usage: manual [--site] DIR");
+            return ExitCode::from(2);
+        }
     };
-    match write_all(&dir) {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{}: {error}", dir.display());
@@ -23,7 +30,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn write_all(dir: &std::path::Path) -> std::io::Result<()> {
+fn write_site(dir: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(dir)?;
+    for (name, section) in manual::site_sections() {
+        std::fs::write(dir.join(name), section)?;
+    }
+    Ok(())
+}
+
+fn write_all(dir: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(dir)?;
     std::fs::write(dir.join("etcd.8"), manual::page()?)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {

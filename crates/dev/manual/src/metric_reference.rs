@@ -6,8 +6,7 @@ use crate::markdown::{code, row};
 
 /// The title of each table, with the prefixes of its families. A family belongs to the first table
 /// that matches, and the last one takes the rest.
-const TABLES: [(&str, &[&str]); 8] = [
-    ("Added by Stele", &["stele_"]),
+const ETCD_TABLES: [(&str, &[&str]); 7] = [
     ("Server and Raft", &["etcd_server_", "etcd_cluster_"]),
     ("Storage", &["etcd_mvcc_", "etcd_disk_", "etcd_snap_"]),
     ("Network", &["etcd_network_"]),
@@ -17,11 +16,25 @@ const TABLES: [(&str, &[&str]); 8] = [
     ("Process and runtime", &[""]),
 ];
 
-/// Renders every metric family of a member as Markdown tables.
-pub(crate) fn metric_reference() -> String {
-    let mut remaining = Metrics::describe_all();
+/// The prefix of the families that etcd lacks.
+const OWN_PREFIX: &str = "stele_";
+const OWN_TABLE: [(&str, &[&str]); 1] = [("Added by Stele", &[OWN_PREFIX])];
+
+/// Renders the metric families that Stele adds as a Markdown table.
+pub(crate) fn own_metrics() -> String {
+    render(Metrics::describe_all(), &OWN_TABLE)
+}
+
+/// Renders all other metric families of a member as Markdown tables.
+pub(crate) fn etcd_metrics() -> String {
+    let mut families = Metrics::describe_all();
+    families.retain(|it| !it.name.starts_with(OWN_PREFIX));
+    render(families, &ETCD_TABLES)
+}
+
+fn render(mut remaining: Vec<Description>, tables: &[(&str, &[&str])]) -> String {
     let mut out = String::new();
-    for (title, prefixes) in TABLES {
+    for &(title, prefixes) in tables {
         out.extend(["\n## ", title, "\n\n"]);
         out.push_str("| Metric | Type | Labels | Description |\n|---|---|---|---|\n");
         let belongs = |it: &mut Description| prefixes.iter().any(|p| it.name.starts_with(p));

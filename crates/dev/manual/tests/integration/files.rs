@@ -18,6 +18,13 @@ fn read_page(path: &str) -> String {
     std::fs::read_to_string(format!("{root}/{path}")).unwrap()
 }
 
+/// Returns a page of `docs/reference` as the site has it.
+fn site_page(name: &str) -> String {
+    let sections = manual::site_sections();
+    let (_, section) = sections.iter().find(|(page, _)| *page == name).unwrap();
+    format!("{}{section}", read_page(&format!("docs/reference/{name}")))
+}
+
 #[test]
 fn reference_pages_are_current() {
     for (path, section) in manual::generated_sections() {
@@ -32,7 +39,7 @@ fn reference_pages_are_current() {
 
 #[test]
 fn configuration_reference_lists_every_flag() {
-    let document = read_page("docs/reference/configuration.md");
+    let document = site_page("configuration.md");
     for name in listed() {
         assert!(document.contains(&format!("| `--{name}` |")), "{name}");
     }
@@ -40,7 +47,7 @@ fn configuration_reference_lists_every_flag() {
 
 #[test]
 fn metrics_reference_lists_families_that_have_no_series_at_first() {
-    let document = read_page("docs/reference/metrics.md");
+    let document = site_page("metrics.md");
     for start in [
         "| `etcd_debugging_server_alarms` | gauge | `alarm_type`, `server_id` |",
         "| `grpc_server_handling_seconds` | histogram |",
@@ -56,7 +63,7 @@ fn metrics_reference_lists_families_that_have_no_series_at_first() {
 fn tool_references_list_every_command_and_flag() {
     for program in [etcdctl::program(), etcdutl::program()] {
         let tool = program.root.name();
-        let document = read_page(&format!("docs/reference/{tool}.md"));
+        let document = site_page(&format!("{tool}.md"));
         let roff = program.manual().replace("\\-", "-").replace("\\(dq", "\"");
         let commands: Vec<&str> = roff.split("\n.SS \"").skip(1).collect();
         assert!(commands.len() > 20, "{tool}");
