@@ -39,8 +39,11 @@ def summary(results: Results) -> str:
 
 
 def excluded(exclusions: list[Exclusion]) -> str:
-    rows = [[f"`{it.suite}`", f"`{it.test}`", it.reason] for it in exclusions]
-    return page.table(["Suite", "Test", "Reason"], "lll", rows) if rows else "No test is excluded."
+    rows = []
+    for suite, reason in dict.fromkeys((it.suite, it.reason) for it in exclusions):
+        tests = [f"`{it.test}`" for it in exclusions if (it.suite, it.reason) == (suite, reason)]
+        rows.append([f"`{suite}`", ", ".join(tests), reason])
+    return page.table(["Suite", "Tests", "Reason"], "lll", rows) if rows else "No test is excluded."
 
 
 def headline(results: Results) -> str:

@@ -1,6 +1,11 @@
 """Measures which lines of the core the tests run, and rewrites docs/reference/evidence.md.
 
-The lines that never ran are listed in target/coverage/missed.txt.
+The lines that never ran are listed in target/coverage/missed.txt. The command needs the tools of `just ci-tools`, and
+`rustup`.
+
+The counters slow the simulator down, so only three of its long tests run. A few small functions that the compiler
+inlines are reported as never run, and a server that is killed in the middle of a function can make one of its branches
+appear to have run.
 """
 
 import argparse

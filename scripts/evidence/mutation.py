@@ -1,6 +1,14 @@
 """Measures how many of a random sample of mutants the tests catch, and rewrites docs/reference/evidence.md.
 
 This edits the checkout's sources while it runs. The results are saved in target/mutants/SEED.json.
+
+Each mutant first meets the tests of its own crate. The survivors then share one run of the simulator and of the
+end-to-end tests of the server and `etcdutl`, in which a variable switches each mutant on or off. A survivor counts as
+caught if a test passes without it, and fails twice with that mutant alone. A changed constant cannot be switched, so it
+counts as missed if its crate's tests pass.
+
+To look for gaps, run a larger sample with `just mutants --count 100 --crate-tests-only`, and add tests for the kinds of
+mutant that survive. Publish only a new sample after that, because the old one is no longer random.
 """
 
 import argparse
@@ -120,7 +128,6 @@ def publish(sample: list[Mutant], population: int, seed: int, commit: str) -> No
     if missed:
         sections += ["These mutants were missed:", "```text\n" + "\n".join(missed) + "\n```"]
     page.replace(measured.PAGE, "mutants", "sample", "\n\n".join(sections))
-    page.replace(ROOT / "README.md", "mutants", "sample", f"They catch {score} random mutants of that code.")
 
 
 def main() -> None:
