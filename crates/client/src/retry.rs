@@ -1,5 +1,4 @@
-//! Retry policy for unary calls. It follows Go's client; see the table in
-//! `docs/reference/rust-client.md`.
+//! Retry policy for unary calls. It follows Go's client; the crate's README has the rules.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

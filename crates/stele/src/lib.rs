@@ -29,7 +29,7 @@
 //! The library never exits the process, and installs no signal handler, allocator, panic hook or
 //! logger. Log events go to the `tracing` subscriber that is current when the server starts, inside
 //! a span `stele` with the member's name. A panic in one of a server's threads stops that server
-//! with [`StopReason::Panic`]. See `docs/reference/embedding.md` in the repository for details.
+//! with [`StopReason::Panic`]. The crate's README has the details.
 
 mod builder;
 mod cluster;

@@ -15,13 +15,15 @@ replicas: 3
 
 # With three or more replicas, a pod is unready for this long after its start, which paces rolling updates. Use at least
 # half the time for which the cluster's DNS caches a record, or restarted members may be unable to find each other.
+# If all pods start at once, the service is down for this long.
 readinessDelaySeconds: 15
 
 # With three or more replicas, a deleted pod keeps serving for this long, until every node has taken it out of the
 # service. Raise it for a load balancer that takes longer. It has no effect before Kubernetes 1.30.
 shutdownDelaySeconds: 5
 
-# With OnDelete, a pod takes on a change only when you delete it.
+# With OnDelete, a pod takes on a change only when you delete it. Delete one pod at a time, also after scaling, and wait
+# until all are ready.
 updateStrategy: RollingUpdate
 
 # Pods that are created from now on leave their data closed, for etcdutl, and stay unready. Implies OnDelete.
@@ -31,6 +33,8 @@ maintenance: false
 initialClusterState: new
 
 # These two and tls.peer.enabled determine the peer URLs, and cannot change after the installation.
+# If a parent chart includes this chart twice, give each alias its own fullnameOverride. Both clusters' volume claims
+# have the same labels, so delete claims by name, never with a selector.
 fullnameOverride: ""
 clusterDomain: cluster.local
 
@@ -53,10 +57,12 @@ resources:
 auth:
   # An existing Secret with the key auth.yaml and its password files, which is mounted at /etc/etcd/auth.
   secretName: ""
-  # More Secrets with passwords, each mounted at /etc/etcd/passwords/NAME.
+  # More Secrets with passwords, each mounted at /etc/etcd/passwords/NAME. The auth file names one as
+  # `password-file: /etc/etcd/passwords/NAME/KEY`.
   passwordSecrets: []
 
 # Admits only members to the peer port. The lists have the format of a NetworkPolicy's `from`.
+# It has an effect only if the network plugin enforces policies.
 networkPolicy:
   enabled: false
   # Empty admits the pods of the release's namespace.
@@ -64,13 +70,13 @@ networkPolicy:
   # Empty admits all sources.
   metrics: []
 
-# The chart generates each certificate and its CA, unless you set secretName or issuerRef.
+# The chart generates each certificate and its CA, unless you set secretName or issuerRef. They are valid for ten years.
 tls:
   peer:
     enabled: true
     # An existing Secret with tls.crt, tls.key and ca.crt.
     secretName: ""
-    # A cert-manager issuer, such as {name: etcd-peer-ca, kind: Issuer}, that serves only this purpose.
+    # A cert-manager issuer, such as {name: etcd-peer-ca, kind: Issuer}, that provides ca.crt and serves only this purpose.
     issuerRef: {}
   client:
     # auto gives a new cluster client certificates unless it has auth.secretName, and leaves a running one as it is.
@@ -85,6 +91,7 @@ tls:
 
 backup:
   # s3://BUCKET/PREFIX, or file:///backups with claimName. The bucket or directory must exist. Empty disables backups.
+  # For Pod Identity on EKS, add ?region=REGION&credentials=instance, and give etcdutl the same URL.
   url: ""
   # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   credentialsSecret: ""
@@ -112,6 +119,8 @@ auditLog:
   excludeUsers: []
 
 # The content of --prefix-limits-file, such as {limits: [{prefix: /app/, max-bytes: 500MB}]}. Empty sets no such file.
+# Adding it restarts the pods, whereas a change reaches the members within a minute or two. To remove the limits, set
+# `limits: []`, because --reuse-values would keep a value that you omit or set to null.
 prefixLimits: {}
 
 console:
@@ -119,7 +128,8 @@ console:
   edit: false
 
 monitoring:
-  # These two need the Prometheus Operator.
+  # These two need the Prometheus Operator. The alerts on disk space do not work on hostPath volumes, for which the
+  # kubelet has no metrics.
   podMonitor: false
   prometheusRule: false
   # Where your team reads docs/recovering/alerts.md. Each alert links to its entry on that page.
@@ -159,11 +169,16 @@ podLabels: {}
 # The pods' service account, for example one with access to the backup bucket.
 serviceAccountName: ""
 serviceAccount:
-  # Creates the account. Its name defaults to that of the StatefulSet.
+  # Creates the account. Its name defaults to that of the StatefulSet. For Pod Identity on EKS, run
+  # `aws eks create-pod-identity-association` for it before the pods start.
   create: false
+  # For a web identity (IRSA), set eks.amazonaws.com/role-arn here.
   annotations: {}
 # true omits the IDs 65534 below, so that the platform assigns them. auto does that for a new release on OpenShift.
+# `helm template` and Argo CD cannot detect the platform, so set true with those. If the pods already run as 65534, set
+# false before you recreate the StatefulSet to grow the volumes.
 openShift: auto
+# The pods meet the `restricted` Pod Security level.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65534

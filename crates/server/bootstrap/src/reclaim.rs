@@ -1,6 +1,17 @@
 //! Reclaiming of disk space at startup, in two steps. The first precedes all other writes, and frees
 //! what no restart needs. The second follows the checks of the files, and takes a snapshot so that
 //! the applied WAL segments can go too.
+//!
+//! That does not help in these cases, and the member exits until the operator makes room:
+//!
+//! * No segment has only entries that are in the database, or `--wal-dir` is on another volume than
+//!   the full one.
+//! * The start keeps its log: with `--max-wals=0` or `--force-new-cluster`, with v2 keys that could
+//!   still be migrated, or with a cluster version before 3.6.
+//! * The file system is copy-on-write, like Btrfs, and has no room to rewrite the entries that the
+//!   database lacks.
+//! * The last segment has no room for another 150 bytes, and no block can be freed.
+//! * `--bootstrap-defrag-threshold-megabytes` starts a defragmentation that does not fit.
 
 use std::error::Error;
 use std::io::ErrorKind;

@@ -8,7 +8,7 @@
 //! * A [`Charge`] counts memory that exists already, and never waits.
 //!
 //! A pool takes nothing back. Each holder watches its own client, and gives up if the client stalls
-//! while the pool [is contended](InFlight::is_contended).
+//! while the pool [is contended](InFlight::is_contended). The crate's README has those rules.
 //!
 //! Amounts below 16 KiB per call or connection are not counted, so small requests touch no shared
 //! state.

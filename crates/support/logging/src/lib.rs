@@ -1,7 +1,7 @@
 //! Logging in etcd's (zap's) format.
 //!
 //! Other crates log through the `tracing` macros. This crate renders the events as etcd's JSON or
-//! console lines and writes them to the configured outputs. See `docs/operating/logging.md` for the
+//! console lines and writes them to the configured outputs. See `docs/operating/monitoring.md` for the
 //! rules. Spans are not logged. Wrap an ID in `Hex`, a duration in `GoDuration`, and a list or a
 //! struct in `Json`.
 //!

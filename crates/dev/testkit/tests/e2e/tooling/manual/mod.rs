@@ -61,7 +61,6 @@ pages! {
     audit: "docs/operating/audit.md",
     auth_file: "docs/operating/auth-file.md",
     backup_restore: "docs/operating/backup-restore.md",
-    clustering: "docs/operating/clustering.md",
     corruption: "docs/operating/corruption.md",
     recover_deleted_keys: "docs/recovering/deleted-keys.md",
     recover_member: "docs/recovering/member.md",
