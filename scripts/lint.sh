@@ -30,7 +30,7 @@ python3 -B -m unittest discover --quiet --start-directory scripts/evidence
 )
 # The tools must add no feature to the server's dependencies, or scripts/install.sh would compile those again.
 features() { cargo tree --locked --edges normal,build --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | sort -u; }
-diff <(features -p etcd) <(features -p etcd -p etcdctl -p etcdutl | grep -vE '^(etcdctl |etcdutl |$)')
+diff <(features -p etcd) <(features -p etcd -p etcdctl -p etcdutl | grep -vE '^(etcdctl |etcdutl |write-back |$)')
 "$bin/actionlint" -shellcheck "$bin/shellcheck" .github/workflows/*.yml
 # Fails if a workflow calls a recipe that does not exist.
 sed -n 's/.*run: just \([a-z0-9-]*\).*/\1/p' .github/workflows/*.yml | sort -u |

@@ -82,16 +82,9 @@ impl DiffSummary<'_> {
                 "Keys that differ at revision {revision}: {differing} of {keys}."
             )?;
         } else {
-            let each = self.revisions.iter();
-            let each: Vec<String> = each.map(|(name, at)| format!("{name} at {at}")).collect();
             writeln!(
                 out,
-                "The members have diverged: they have the same log, but other revisions ({}).",
-                each.join(", ")
-            )?;
-            writeln!(
-                out,
-                "A key that a client was writing just now can differ only for that reason."
+                "Keys that clients were writing just now may appear although they are equal."
             )?;
             writeln!(
                 out,
@@ -103,6 +96,15 @@ impl DiffSummary<'_> {
                 [member] => writeln!(out, "{member} agrees with no other member.")?,
                 members => writeln!(out, "{} agree.", members.join(", "))?,
             }
+        }
+        if self.is_offset {
+            let each = self.revisions.iter();
+            let each: Vec<String> = each.map(|(name, at)| format!("{name} at {at}")).collect();
+            writeln!(
+                out,
+                "The members have diverged: they have the same log, but other revisions ({}).",
+                each.join(", ")
+            )?;
         }
         for member in &self.behind {
             writeln!(

@@ -136,7 +136,14 @@ impl Facts {
             other,
             &format!("member add{role} --peer-urls={urls} -- {name}"),
         )?;
-        Some(format!("{remove} &&\n{add}"))
+        let steps = format!("{remove} &&\n{add}");
+        // The addition would be forwarded to a removed leader, and be lost.
+        match self.leader() {
+            Some(leader) if leader.id == member.id => {
+                Some(format!("{} &&\n{steps}", self.move_leader(member)?))
+            }
+            _ => Some(steps),
+        }
     }
 
     /// Returns a member's name if that can mean no other member, and otherwise its ID.

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::finding::redact;
 use crate::words::{counted, labels};
-use crate::{Condition, Contact, Facts, Finding, Kind, Severity};
+use crate::{Condition, Contact, Facts, Finding, Kind, Member, Severity};
 
 /// The state of a cluster in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -124,6 +124,13 @@ impl Facts {
             _ => {}
         }
         let voters = self.voters().count();
+        let is_unasked = |member: &&Member| matches!(member.contact, Contact::NotAsked(_));
+        let unasked = self.voters().filter(is_unasked).count();
+        if unasked > 0 {
+            return format!(
+                "{unasked} of {voters} voters could not be asked, and may have faults."
+            );
+        }
         let voting = self.voters().filter(|member| self.votes(member)).count();
         let margin = match self.tolerated_failures() {
             0 => "one more failure loses the quorum".to_owned(),

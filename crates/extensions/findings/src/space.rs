@@ -284,6 +284,12 @@ impl Facts {
         let reclaim = reclaim.map(|(compact, shrink)| format!("{compact}\n{shrink}"));
         let sample = || self.on_cluster("get --prefix --keys-only --limit=20 ''");
         let show_keys = self.du(self.largest_prefix()).or_else(sample);
+        let is_etcd_learner = |it: &&&Member| it.is_learner && it.reports(|it| !it.is_stele);
+        if let Some(learner) = full.iter().find(is_etcd_learner) {
+            return finding
+                .advice("etcd does not defragment a learner. Remove it, make room, and then add it again without its data.")
+                .command(self.remove(learner));
+        }
         match filler {
             Filler::FreePages => finding.advice("Defragment.").command(self.shrink(full)),
             Filler::History => finding

@@ -127,7 +127,7 @@ impl Facts {
         }
         let all = Vec::from_iter(1..=count as usize);
         self.set(&all, |it| {
-            it.peers = (1..=count).map(|id| (id, true)).collect()
+            it.peers = (1..=count).map(|id| (id, true)).collect();
         });
     }
 
@@ -135,7 +135,7 @@ impl Facts {
     fn fill_unmeasured(&mut self, keys: u64, compacted: i64, revision: i64) {
         self.fill(990, None);
         self.set(ALL, |it| {
-            (it.keys, it.compacted, it.revision) = (keys, Some(compacted), revision)
+            (it.keys, it.compacted, it.revision) = (keys, Some(compacted), revision);
         });
     }
 
@@ -277,6 +277,8 @@ const CASES: &[Case] = &[
     (|f| { f.run_etcd(); for n in 1..=3 { f.of(n).hash = Some((0, u32::from(n == 2))) } }, &[K::Diverged], "m2 has diverged"),
     (|f| { f.run_etcd(); for n in 1..=3 { f.of(n).hash = Some((n as i64, n as u32)) } }, &[], ""),
     (|f| f.errors(1, &["memberID:2 alarm:CORRUPT"]), &[K::CorruptAlarm], "endpoint diff --cluster"),
+    (|f| { f.run_etcd(); f.set(&[1], |it| it.revision = 4) }, &[K::Diverged], "--endpoints=http://m1 move-leader m2 &&"),
+    (|f| { f.grow(4, true); f.run_etcd(); f.set(&[4], |it| (it.is_stele, it.size) = (false, 900)) }, &[K::QuotaNearlyFull, K::Learner], "member remove m4"),
     (|f| { f.run_etcd(); f.set(&[3], |it| it.revision = 4) }, &[K::Diverged], "m3 has diverged"),
     (|f| { f.run_etcd(); f.of(3).latest.revision = 8 }, &[], ""),
     (|f| f.errors(1, &["unrepaired corrupt records: 1"]), &[K::CorruptData], "--endpoints=http://m2 member remove m1"),

@@ -36,12 +36,20 @@ pub struct Volume {
     pub listed_in: PathBuf,
     /// Whether it has the option `noauto`.
     pub is_manual: bool,
+    /// Whether it is mounted, but an earlier bind mount still shows the directory beneath it.
+    pub is_bypassed: bool,
 }
 
 /// Says that the volume is not mounted, and what to do.
 impl fmt::Display for Volume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let point = self.point.display();
+        if self.is_bypassed {
+            return write!(
+                f,
+                "a bind mount shows the directory beneath the volume {point}; repeat that mount"
+            );
+        }
         let file = self.listed_in.display();
         write!(
             f,
@@ -63,34 +71,56 @@ pub fn unmounted_volumes(path: &Path) -> Vec<Volume> {
     }
     let mut volumes = listed_volumes(&read(Path::new(FSTAB)), Path::new(FSTAB));
     volumes.extend(mount_units());
-    // A mounted volume can hang, so its mount point is not resolved.
-    volumes.retain(|volume| !mounted.contains(&volume.point));
-    let paths = aliases(path, &mounts);
-    volumes.retain(|volume| {
+    let aliases = aliases(&path, &mounts);
+    volumes.retain_mut(|volume| {
+        // A mounted volume can hang, so its mount point is not resolved.
+        if mounted.contains(&volume.point) {
+            volume.is_bypassed = is_bypassed(&volume.point, &aliases);
+            return volume.is_bypassed;
+        }
         let point = resolve(&volume.point);
-        let should_hold = |path: &PathBuf| {
+        let should_hold = |Alias { path, .. }: &Alias<'_>| {
             let innermost = mounted.iter().filter(|it| path.starts_with(it)).max();
             path.starts_with(&point) && Some(&point) > innermost
         };
-        point.parent().is_some() && paths.iter().any(should_hold)
+        point.parent().is_some() && aliases.iter().any(should_hold)
     });
     volumes
 }
 
+/// A path at which a mount shows a file, unless another mount covers it.
+struct Alias<'a> {
+    mount_point: &'a Path,
+    path: PathBuf,
+}
+
+/// Returns whether the file of `aliases` is covered by the volume that is mounted at `point`.
+fn is_bypassed(point: &Path, aliases: &[Alias<'_>]) -> bool {
+    let is_covered = |it: &Alias<'_>| it.path.starts_with(point) && point > it.mount_point;
+    aliases.iter().any(is_covered) && aliases.iter().all(|it| it.mount_point != point)
+}
+
 /// Returns `path`, and the paths at which other mounts show the same file. The source of a bind mount
 /// can lie beneath a volume that is not mounted.
-fn aliases(path: PathBuf, mounts: &[Mount<'_>]) -> Vec<PathBuf> {
+fn aliases<'a>(path: &Path, mounts: &'a [Mount<'_>]) -> Vec<Alias<'a>> {
     let holders = mounts.iter().filter_map(|mount| {
         let below = path.strip_prefix(&mount.point).ok()?;
         Some((mount, mount.root.join(below)))
     });
     let Some((holder, on_device)) = holders.max_by_key(|&(mount, _)| &mount.point) else {
-        return vec![path];
+        // In a chroot, the table lacks the mount that holds the root.
+        return vec![Alias {
+            mount_point: Path::new("/"),
+            path: path.to_owned(),
+        }];
     };
     let same_device = mounts.iter().filter(|it| it.device == holder.device);
     let paths = same_device.filter_map(|mount| {
         let below = on_device.strip_prefix(&mount.root).ok()?;
-        Some(mount.point.join(below))
+        Some(Alias {
+            mount_point: &mount.point,
+            path: mount.point.join(below),
+        })
     });
     paths.collect()
 }
@@ -141,6 +171,7 @@ pub fn listed_volumes(table: &str, file: &Path) -> Vec<Volume> {
             point,
             listed_in: file.to_owned(),
             is_manual: options.any(|option| option == "noauto"),
+            is_bypassed: false,
         })
     });
     volumes.collect()
@@ -159,7 +190,11 @@ fn mount_units() -> impl Iterator<Item = Volume> {
 fn unit_volume(file: PathBuf) -> Option<Volume> {
     let name = file.file_name()?.to_str()?.strip_suffix(".mount")?;
     let point = unescape(&format!("/{}", name.replace('-', "/")), "\\x", 2, 16);
-    let is_masked = file.metadata().is_ok_and(|it| it.len() == 0);
+    let is_masked = match file.metadata() {
+        Ok(metadata) => metadata.len() == 0,
+        // A dangling link is no unit.
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
     let unit = read(&file);
     let has_setting = |name: &str, path: &Path| {
         let mut settings = unit.lines().filter_map(|line| line.split_once('='));
@@ -173,6 +208,7 @@ fn unit_volume(file: PathBuf) -> Option<Volume> {
         point,
         listed_in: file,
         is_manual: false,
+        is_bypassed: false,
     })
 }
 

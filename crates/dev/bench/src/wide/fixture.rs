@@ -70,7 +70,7 @@ impl Fixture {
         }
         let mut job = fixture.job(binaries, Side::Go);
         job.server.address = Some(endpoint.clone());
-        job.before = setup.to_owned();
+        setup.clone_into(&mut job.before);
         job.submit()?.cost()?;
         fixture.revision = fixture.runtime.block_on(database::revision(&endpoint))?;
         fixture.member.stop();

@@ -296,7 +296,7 @@ impl<'a> Session<'a> {
         for part in parts {
             let rest = part.trim_start_matches(|it: char| it.is_ascii_uppercase());
             let name = &part[..part.len() - rest.len()];
-            expanded += &match name {
+            let value = match name {
                 "N" => repeat.to_string(),
                 "LEASE" => id(lease),
                 "HEX" => format!("{lease:x}"),
@@ -308,6 +308,7 @@ impl<'a> Session<'a> {
                     None => return Err(Error::Wide(format!("unknown variable ${name}"))),
                 },
             };
+            expanded += &value;
             expanded += rest;
         }
         Ok(expanded)

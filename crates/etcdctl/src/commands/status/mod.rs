@@ -85,7 +85,7 @@ async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     };
     let cluster = targets::discover(ctl, config, schedule).await?;
     let mut facts = survey::observe(&cluster, schedule).await;
-    details::add(&mut facts, &cluster.access, schedule.end()).await;
+    Box::pin(details::add(&mut facts, &cluster.access, schedule.end())).await;
     facts.etcdctl = etcdctl;
     let status = Status {
         diagnosis: facts.diagnose(),

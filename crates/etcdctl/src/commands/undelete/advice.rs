@@ -74,6 +74,9 @@ impl Advice {
             "Raise --quota-backend-bytes on all members, or compact up to that revision and defragment. Then run:".to_owned(),
         ];
         if has_alarm {
+            let automatic =
+                "A member with --auto-compact-on-nospace compacts by itself, so act at once.";
+            lines.insert(1, automatic.to_owned());
             lines.push(format!("  {}", self.etcdctl("alarm disarm")));
         }
         lines.push(format!("  {}", self.apply(window)));

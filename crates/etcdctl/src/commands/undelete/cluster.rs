@@ -288,9 +288,12 @@ pub(super) fn size(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len()
 }
 
-/// Estimates the space in the database of this many pairs and bytes. Its pages are filled to 90%.
-pub(super) const fn stored_bytes(pairs: u64, bytes: u64) -> u64 {
-    (bytes + pairs * RECORD_OVERHEAD_BYTES) * 10 / 9
+/// Returns the most space that this many pairs and bytes take in the database. A leaf has at least two
+/// records, and wastes less than their size and less than a page.
+pub(super) fn stored_bytes(pairs: u64, bytes: u64) -> u64 {
+    const HALF_A_PAGE: u64 = 2048;
+    let records = bytes + pairs * RECORD_OVERHEAD_BYTES;
+    records + records.min(pairs * HALF_A_PAGE)
 }
 
 /// Lowers a limit to half of an amount that was refused.

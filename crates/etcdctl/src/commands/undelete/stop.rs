@@ -84,7 +84,7 @@ impl Undelete {
             ),
             Stop::NoRoom { needed, free } => (
                 format!(
-                    "the keys need about {}, but the quota has room for only {}; nothing was written",
+                    "the keys can need {}, but the quota has room for only {}; nothing was written",
                     human_bytes(needed),
                     human_bytes(free)
                 ),

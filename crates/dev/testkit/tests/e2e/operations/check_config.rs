@@ -117,7 +117,7 @@ fn the_check_fails_on_files_with_which_no_handshake_succeeds() {
     let ca = Ca::new("ca");
     ca.issue(dir, "good", "a");
     ca.issue_with(dir, "old", "a", |it| {
-        it.not_after = date_time_ymd(2020, 1, 1)
+        it.not_after = date_time_ymd(2020, 1, 1);
     });
     ca.issue_with(dir, "client", "a", |it| {
         it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

@@ -58,6 +58,23 @@ fn a_member_without_data_stops_before_it_creates_anything() {
 }
 
 #[test]
+fn a_bind_mount_must_show_the_volume_and_not_the_directory_beneath_it() {
+    let home = need!(Tmpfs::mount(512));
+    let home = home.path();
+    fs::create_dir(home.join("volume")).unwrap();
+    fs::create_dir(home.join("bound")).unwrap();
+    let entry = "/dev/missing HOME/volume ext4 nofail\n";
+    let mount = "mount -t tmpfs tmpfs HOME/volume";
+    let bind = "mount --bind HOME/volume HOME/bound";
+    let flags = ["--data-dir=HOME/bound/etcd"];
+    let mut server = spawn(home, entry, &format!("{bind}; {mount}"), &flags);
+    assert_eq!(server.wait_exit(wait::TIMEOUT).unwrap().code(), Some(1));
+    server.wait_for_log("repeat that mount");
+    let mut server = spawn(home, entry, &format!("{mount}; {bind}"), &flags);
+    server.wait_ready().unwrap();
+}
+
+#[test]
 fn a_mount_unit_counts_unless_it_is_masked_or_adds_no_volume() {
     let home = need!(Tmpfs::mount(512));
     let home = home.path();

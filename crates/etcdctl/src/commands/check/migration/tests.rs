@@ -203,7 +203,10 @@ fn the_plan_names_the_release_file_and_repeats_the_check() {
     for (release, has_flag) in [(Release(3, 5), true), (Release::OWN, false)] {
         let plan = judge(release, |_| {}).plan.unwrap();
         for text in [&plan.settings, &plan.finish_command] {
-            assert_eq!(text.contains("/etc/stele-migration/act-as-release"), has_flag);
+            assert_eq!(
+                text.contains("/etc/stele-migration/act-as-release"),
+                has_flag
+            );
         }
         assert_eq!(plan.flags.len(), usize::from(has_flag));
         let steps = plan.steps.iter();
