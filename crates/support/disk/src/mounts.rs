@@ -193,7 +193,7 @@ fn unit_volume(file: PathBuf) -> Option<Volume> {
     let is_masked = match file.metadata() {
         Ok(metadata) => metadata.len() == 0,
         // A dangling link is no unit.
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound && file.is_symlink(),
     };
     let unit = read(&file);
     let has_setting = |name: &str, path: &Path| {
