@@ -105,7 +105,7 @@ def set_up(guests: list[Guest]) -> None:
         guest.run(f"""grep -qa single {DATA}.before-*/member/wal/*.wal
             grep -x ETCD_INITIAL_CLUSTER_STATE=existing /etc/default/etcd
             test "$(stat -c '%U %a' /etc/etcd/*.key | uniq)" = 'etcd 600'
-            test ! -e /root/etcd-init""")
+            test ! -e ~root/etcd-init""")
 
 
 def renew(guests: list[Guest]) -> None:
