@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use go_compat::BASE64;
 
 const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
     // Trailing bits after the last byte are ignored.
@@ -26,6 +27,10 @@ const UNPADDED: [GeneralPurpose; 2] = [
 /// Any `-` or `_` selects the URL-safe alphabet. Canonical padding is required if the length of
 /// `text`, including line breaks, is a multiple of four, and padding is forbidden otherwise.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
+    // Nearly all text is canonical, and needs none of the scans below.
+    if let Ok(bytes) = BASE64.decode(text) {
+        return Some(bytes);
+    }
     let alphabet = usize::from(text.contains(['-', '_']));
     let engines = if text.len().is_multiple_of(4) {
         &PADDED
@@ -42,7 +47,7 @@ pub fn decode(text: &str) -> Option<Vec<u8>> {
 
 /// Appends the padded standard encoding of `bytes`.
 pub fn encode(bytes: &[u8], out: &mut String) {
-    PADDED[0].encode_string(bytes, out);
+    BASE64.encode_string(bytes, out);
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Encoded protobuf to JSON, as etcd 3.7 writes it: one line, names as in the `.proto` files,
 //! fields in number order, 64-bit integers in quotes, and zero values omitted.
 
+use core::fmt::NumBuffer;
 use std::sync::Arc;
 
 use crate::base64;
@@ -88,6 +89,10 @@ impl Renderer {
             rest.extend_from_slice(encoded);
             &rest
         };
+        if self.omitted.is_none() {
+            // Base64 adds a third, and names and numbers a little more.
+            out.reserve(bytes.len() + bytes.len() / 2);
+        }
         let mut left = bytes;
         while let Some(used) = self.step(left, out)? {
             left = &left[used..];
@@ -304,8 +309,10 @@ impl Object {
         }
         out.push(if self.opened { ',' } else { '{' });
         self.opened = true;
-        push_string(&field.name, out);
-        out.push(':');
+        // A field name needs no escapes.
+        out.push('"');
+        out.push_str(&field.name);
+        out.push_str("\":");
         if field.repeated {
             out.push('[');
             self.list = Some(number);
@@ -325,7 +332,13 @@ fn write_scalar(
     // Writing to a string does not fail.
     let _ = match (field.kind, value) {
         (Kind::Bool, Value::Varint(value)) => write!(out, "{}", value != 0),
-        (Kind::Int64, Value::Varint(value)) => write!(out, "\"{}\"", value as i64),
+        // Each pair of a list has three of these, and `write!` would take most of its time.
+        (Kind::Int64, Value::Varint(value)) => {
+            out.push('"');
+            out.push_str((value as i64).format_into(&mut NumBuffer::new()));
+            out.push('"');
+            Ok(())
+        }
         (Kind::Uint64, Value::Varint(value)) => write!(out, "\"{value}\""),
         (Kind::Int32, Value::Varint(value)) => write!(out, "{}", value as i32),
         (Kind::Uint32, Value::Varint(value)) => write!(out, "{}", value as u32),

@@ -5,6 +5,8 @@
 
 use serde::de::IgnoredAny;
 
+use crate::tokens::plain_length;
+
 /// Maximum nesting depth of objects and arrays.
 const MAX_DEPTH: usize = 10_000;
 
@@ -103,15 +105,23 @@ impl Splitter {
         let all = *input;
         // The offset in `input` at which the value starts.
         let mut start = 0;
-        for (at, &byte) in all.iter().enumerate() {
+        let mut scanned = 0;
+        loop {
+            if self.state == State::Text {
+                scanned += plain_length(&all[scanned..]);
+            }
+            let Some(&byte) = all.get(scanned) else {
+                break;
+            };
+            scanned += 1;
             if self.is_between_values() && is_whitespace(byte) {
-                start = at + 1;
+                start = scanned;
                 continue;
             }
             let end = match self.step(byte) {
                 Some(Step::More) => continue,
-                Some(Step::Last) => at + 1,
-                Some(Step::Past) => at,
+                Some(Step::Last) => scanned,
+                Some(Step::Past) => scanned - 1,
                 None if self.stack.len() > MAX_DEPTH => return Err(SplitError::TooDeep),
                 None => return Err(self.syntax_error(&all[start..])),
             };

@@ -130,8 +130,10 @@ impl<'a> Tokens<'a> {
     /// Returns the contents of the string at `start`, and the length of the whole token.
     fn text_at(&self, start: usize) -> Result<(Cow<'a, str>, usize), DecodeError> {
         let inner = &self.text[start + 1..];
-        let (end, plain) =
-            go_compat::json_string_end(inner).ok_or_else(DecodeError::unexpected_end)?;
+        let skipped = plain_length(inner);
+        let (rest, plain) = go_compat::json_string_end(&inner[skipped..])
+            .ok_or_else(DecodeError::unexpected_end)?;
+        let end = skipped + rest;
         let text = std::str::from_utf8(&inner[..end])
             .map_err(|_| self.syntax_error(start, "invalid UTF-8 in string"))?;
         let text = if plain {
@@ -196,8 +198,47 @@ fn hex(digits: &[u8]) -> Option<u16> {
     u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
 }
 
+/// Returns how many bytes of a string precede its next quote, backslash or control character.
+#[allow(clippy::needless_bitwise_bool)] // `&&` would add branches
+pub fn plain_length(text: &[u8]) -> usize {
+    const BLOCK_BYTES: usize = 64;
+    let is_plain = |byte: u8| (byte >= b' ') & (byte != b'"') & (byte != b'\\');
+    let mut length = 0;
+    for block in text.as_chunks::<BLOCK_BYTES>().0 {
+        // Without branches, this loop compiles to vector instructions.
+        let mut is_all_plain = true;
+        for &byte in block {
+            is_all_plain &= is_plain(byte);
+        }
+        if !is_all_plain {
+            break;
+        }
+        length += BLOCK_BYTES;
+    }
+    let rest = text[length..].iter();
+    length + rest.take_while(|byte| is_plain(**byte)).count()
+}
+
 /// Returns the length of the number token at the start of `text`.
 pub fn number_length(text: &[u8]) -> usize {
     let of_number = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-._".contains(byte);
     text.iter().take_while(of_number).count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_text_ends_at_a_special_byte_in_any_position() {
+        for byte in 0..=u8::MAX {
+            let is_special = byte < b' ' || b"\"\\".contains(&byte);
+            for position in 0..150 {
+                let mut text = [b'a'; 150];
+                text[position] = byte;
+                let expected = if is_special { position } else { text.len() };
+                assert_eq!(plain_length(&text), expected, "{byte} at {position}");
+            }
+        }
+    }
 }
