@@ -57,6 +57,9 @@ pub use watch::{WatchMetrics, WatchResponseKind};
 /// The value reported in place of etcd's Go version.
 const COMPILER: &str = concat!("rust", env!("CARGO_PKG_RUST_VERSION"));
 
+/// The size that is reserved for the text of all metrics.
+const PAGE_BYTES: usize = 256 << 10;
+
 /// All metrics of a member.
 #[derive(Debug)]
 pub struct Metrics {
@@ -144,7 +147,10 @@ impl Metrics {
         let metrics = Self::with(api::RELEASE, 0, true);
         metrics.register_build("", "");
         metrics.register_tls(&TlsMetrics::default());
-        metrics.registry.describe()
+        let mut all = metrics.registry.describe();
+        all.extend(grpc::Family::ALL.map(grpc::Family::describe));
+        all.sort();
+        all
     }
 
     /// Registers the TLS metrics. Must be called only once.
@@ -194,7 +200,15 @@ impl Metrics {
         self.memory.update();
         let mut families = self.registry.gather();
         former::add_names(&mut families, self.minor_release);
-        let text = text::render(&families);
+        let mut text = String::with_capacity(PAGE_BYTES);
+        let mut calls = grpc::Family::ALL.into_iter().peekable();
+        for family in &families {
+            // The `process_` families come later, so none of these is left at the end.
+            while let Some(earlier) = calls.next_if(|it| it.name() < family.name()) {
+                self.grpc.write(&mut text, earlier);
+            }
+            text::write_family(&mut text, family);
+        }
         self.scrapes_in_flight.dec();
         self.scrapes.inc();
         text

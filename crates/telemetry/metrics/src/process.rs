@@ -100,9 +100,7 @@ impl ProcessMetrics {
                 virtual_max as f64
             });
         }
-        if let Ok(entries) = fs::read_dir("/proc/self/fd") {
-            // The directory itself is open while it is read.
-            let used = entries.count().saturating_sub(1) as i64;
+        if let Some(used) = open_descriptors() {
             self.open_fds.set(used);
             self.os_fd_used.set(used);
         }
@@ -119,6 +117,18 @@ impl ProcessMetrics {
 
 fn read(path: &str) -> Option<String> {
     fs::read_to_string(path).ok()
+}
+
+/// Returns the number of open file descriptors.
+fn open_descriptors() -> Option<i64> {
+    const DIRECTORY: &str = "/proc/self/fd";
+    // Since Linux 6.2, the size of the directory is that number. A listing takes a microsecond for
+    // each connection.
+    match fs::metadata(DIRECTORY).ok()?.len() {
+        // The directory itself is open while it is read.
+        0 => Some(fs::read_dir(DIRECTORY).ok()?.count().saturating_sub(1) as i64),
+        count => Some(count as i64),
+    }
 }
 
 struct Stat {

@@ -40,14 +40,13 @@ impl Registry {
         self.inner.gather()
     }
 
-    /// Describes all families, sorted by name.
+    /// Describes all families.
     pub fn describe(&self) -> Vec<Description> {
         let mut all = Vec::new();
         for collector in self.collectors.lock().iter() {
             let families = collector.collect();
             all.extend(families.iter().map(|it| describe(collector.as_ref(), it)));
         }
-        all.sort();
         all
     }
 }

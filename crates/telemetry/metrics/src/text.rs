@@ -3,20 +3,30 @@
 //! The `prometheus` crate's own writer formats numbers differently. That matters because bucket
 //! bounds are labels: `le="1.048576e+06"` and `le="1048576"` are different series.
 
+use core::fmt::NumBuffer;
 use std::fmt::Write;
 
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
 /// Renders the gathered metric families.
+#[cfg(test)]
 pub fn render(families: &[MetricFamily]) -> String {
-    let mut out = String::with_capacity(256 << 10);
+    let mut out = String::new();
     for family in families {
         write_family(&mut out, family);
     }
     out
 }
 
-fn write_family(out: &mut String, family: &MetricFamily) {
+/// Writes the lines that precede the samples of a family.
+pub fn write_header(out: &mut String, name: &str, help: &str, kind: &str) {
+    out.extend(["# HELP ", name, " "]);
+    escape(out, help, false);
+    out.extend(["\n# TYPE ", name, " ", kind, "\n"]);
+}
+
+/// Writes a gathered family.
+pub fn write_family(out: &mut String, family: &MetricFamily) {
     let name = family.name();
     let kind = match family.get_field_type() {
         MetricType::COUNTER => "counter",
@@ -25,10 +35,7 @@ fn write_family(out: &mut String, family: &MetricFamily) {
         MetricType::SUMMARY => "summary",
         MetricType::UNTYPED => return,
     };
-    // Writing to a string does not fail.
-    let _ = write!(out, "# HELP {name} ");
-    escape(out, family.help(), false);
-    let _ = write!(out, "\n# TYPE {name} {kind}\n");
+    write_header(out, name, family.help(), kind);
     for metric in family.get_metric() {
         match family.get_field_type() {
             MetricType::COUNTER => {
@@ -116,39 +123,39 @@ fn label(out: &mut String, pair: &LabelPair) {
 }
 
 fn escape(out: &mut String, text: &str, quotes: bool) {
-    for character in text.chars() {
-        match character {
-            '\\' => out.push_str(r"\\"),
-            '\n' => out.push_str(r"\n"),
-            '"' if quotes => out.push_str("\\\""),
-            other => out.push(other),
-        }
+    let mut plain_from = 0;
+    for (at, byte) in text.bytes().enumerate() {
+        let escaped = match byte {
+            b'\\' => r"\\",
+            b'\n' => r"\n",
+            b'"' if quotes => "\\\"",
+            _ => continue,
+        };
+        out.extend([&text[plain_from..at], escaped]);
+        plain_from = at + 1;
     }
+    out.push_str(&text[plain_from..]);
 }
 
 /// Writes a number in Go's shortest form, which uses an exponent of at least two digits from 1e6 up
 /// and below 1e-4.
-fn number(out: &mut String, value: f64) {
-    if value.is_nan() {
-        out.push_str("NaN");
-        return;
-    }
-    if value.is_infinite() {
-        out.push_str(if value > 0.0 { "+Inf" } else { "-Inf" });
-        return;
-    }
-    let scientific = format!("{value:e}");
-    let Some((digits, exponent)) = scientific.split_once('e') else {
-        out.push_str(&scientific);
-        return;
-    };
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    if (-4..6).contains(&exponent) {
+pub fn number(out: &mut String, value: f64) {
+    // Writing to a string does not fail.
+    if (0.0..1e6).contains(&value) && value.fract() == 0.0 {
+        // Most values are small counts, and integers are much cheaper to format.
+        out.push_str((value as u32).format_into(&mut NumBuffer::new()));
+    } else if (1e-4..1e6).contains(&value.abs()) {
         let _ = write!(out, "{value}");
-        return;
+    } else if value.is_nan() {
+        out.push_str("NaN");
+    } else if value.is_infinite() {
+        out.push_str(if value > 0.0 { "+Inf" } else { "-Inf" });
+    } else {
+        let scientific = format!("{value:e}");
+        let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
+        let exponent: i32 = exponent.parse().unwrap_or(0);
+        let _ = write!(out, "{digits}e{exponent:+03}");
     }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    let _ = write!(out, "{digits}e{sign}{:02}", exponent.abs());
 }
 
 #[cfg(test)]
