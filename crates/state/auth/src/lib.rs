@@ -16,6 +16,7 @@
 mod generation;
 pub mod gosort;
 mod grant_tree;
+mod holders;
 mod identity;
 mod op;
 mod password;

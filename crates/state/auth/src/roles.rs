@@ -47,20 +47,11 @@ impl AuthStore {
             return Err(api::Error::RoleNotFound);
         }
         records.delete(Bucket::AuthRoles, request.role.as_bytes());
-        let holders = self
-            .users
-            .values()
-            .filter(|user| has_role(user, &request.role));
-        let without: Vec<_> = holders
-            .map(|user| {
-                let mut user = user.clone();
-                if self.rules.revokes_deleted_roles() {
-                    user.roles.retain(|role| *role != request.role);
-                }
-                user
-            })
-            .collect();
-        for user in without {
+        for name in self.holders.of(request.role.as_bytes()) {
+            let mut user = self.users[&name].clone();
+            if self.rules.revokes_deleted_roles() {
+                user.roles.retain(|role| *role != request.role);
+            }
             self.put_user(records, user);
         }
         tracing::info!("role-name" = request.role, "deleted a role");

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::RecoverError;
+use crate::holders::Holders;
 use crate::identity::Caller;
 use crate::password::{self, Cost};
 use crate::permissions::{Grants, Permissions, ROOT, Switch, User};
@@ -46,6 +47,7 @@ pub struct AuthStore {
     pub(crate) revision: u64,
     pub(crate) users: BTreeMap<Bytes, UserRecord>,
     pub(crate) roles: BTreeMap<Bytes, Role>,
+    pub(crate) holders: Holders,
     /// `users` and `roles`, compiled for permission checks.
     compiled: UserMap,
     permissions: Arc<Permissions>,
@@ -76,6 +78,7 @@ impl AuthStore {
             revision: 0,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
+            holders: Holders::default(),
             compiled: UserMap::default(),
             permissions: Arc::default(),
             view,
@@ -101,6 +104,10 @@ impl AuthStore {
         self.switch = switch;
         self.revision = revision;
         self.roles = roles;
+        self.holders = Holders::default();
+        for user in self.users.values() {
+            self.holders.add(user);
+        }
         for (name, user) in &old {
             if self
                 .users
@@ -313,6 +320,10 @@ impl AuthStore {
     pub(crate) fn put_user(&mut self, records: &mut impl Records, user: UserRecord) {
         let name = user.name.clone();
         records.put(Bucket::AuthUsers, &name, user.encode_to_vec().into());
+        if let Some(old) = self.users.get(&name) {
+            self.holders.remove(old);
+        }
+        self.holders.add(&user);
         self.users.insert(name.clone(), user);
         self.compile([name]);
     }
@@ -320,7 +331,9 @@ impl AuthStore {
     /// Deletes a user.
     pub(crate) fn remove_user(&mut self, records: &mut impl Records, name: &str) {
         records.delete(Bucket::AuthUsers, name.as_bytes());
-        self.users.remove(name.as_bytes());
+        if let Some(old) = self.users.remove(name.as_bytes()) {
+            self.holders.remove(&old);
+        }
         self.compiled.remove(name.as_bytes());
         self.view.provider().drop_user(name);
     }
@@ -330,13 +343,7 @@ impl AuthStore {
         let name = role.name.clone();
         records.put(Bucket::AuthRoles, &name, role.encode_to_vec().into());
         self.roles.insert(name.clone(), role);
-        let affected: Vec<Bytes> = self
-            .users
-            .values()
-            .filter(|user| user.roles.iter().any(|role| role.as_bytes() == name))
-            .map(|user| user.name.clone())
-            .collect();
-        self.compile(affected);
+        self.compile(self.holders.of(&name));
     }
 
     /// Recompiles all users and publishes the result.
