@@ -111,6 +111,8 @@ fn start(call: &mut Invocation) -> Result<(), Failure> {
     if let Err(error) = check_no_loop(&listen, &services) {
         return fail_on_stdout(call, &format!("{error}\n"));
     }
+    // Each client takes two descriptors. Go raises this limit in every program.
+    let _ = process::raise_limit();
     let listener = match crate::listen(&listen) {
         Ok(Listener::Tcp(listener)) => listener,
         Ok(Listener::Unix(_)) => return Err(Failure::error("not a TCP port")),

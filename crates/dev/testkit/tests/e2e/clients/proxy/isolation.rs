@@ -493,6 +493,18 @@ async fn observer_outlasts_a_restart_of_its_member_without_duplicates() {
 }
 
 #[test]
+fn a_gateway_serves_more_clients_than_its_soft_limit_on_files() {
+    let server = Server::fresh(own::etcd());
+    let wrapper = ["prlimit", "--nofile=64:1024"].map(str::to_owned);
+    let members = [server.endpoint()];
+    let gateway = Proxy::start_wrapped(&wrapper, &own::etcd(), Kind::Gateway, &members, &[]);
+    let connect = |_| std::net::TcpStream::connect(gateway.endpoint()).unwrap();
+    let _idle: Vec<_> = (0..64).map(connect).collect();
+    let version = testkit::web::get(&gateway.endpoint(), "/version");
+    assert_eq!(version.status, 200);
+}
+
+#[test]
 fn a_gateway_retries_its_members_at_once_when_none_is_active() {
     let mut server = Server::fresh(own::etcd());
     let args = ["--retry-delay=1h"];
