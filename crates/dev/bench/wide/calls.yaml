@@ -97,7 +97,12 @@ cases:
       LeaseGrant {"ID":$LEASE,"TTL":3600}
       Put {"key":'new/$N',"lease":$LEASE}
     floor: sync
-  - run: LeaseKeepAlive {"ID":1}
+  # Each repeat has its own lease. If etcd's grpc-proxy still renews a lease for the previous stream,
+  # it responds only after a third of the TTL.
+  - run: LeaseKeepAlive {"ID":$LEASE}
+    before: LeaseGrant {"ID":$LEASE,"TTL":3600}
+    after: LeaseRevoke {"ID":$LEASE}
+    repeats: 20
   - run: LeaseTimeToLive {"ID":1,"keys":true}
   - run: LeaseLeases
 
@@ -128,6 +133,7 @@ cases:
 
   # Maintenance
   - run: Alarm {"action":"GET"}
+    floor: sync
   - run: Status
   - run: Hash
     floor: read
@@ -152,7 +158,8 @@ cases:
   - run: GET $METRICS/readyz
   - run: GET $URL/version
 
-  # Users and roles
+  # Users and roles. Even their reads go through the log, and a change also waits for a commit of the
+  # database, which takes two more syncs.
   - run: Authenticate {"name":"app","password":"secret"}
     site: auth
     floor: bcrypt
@@ -168,8 +175,11 @@ cases:
     floor: sync
     repeats: 1
   - run: AuthStatus
+    floor: sync
   - run: UserGet {"name":"app"}
+    floor: sync
   - run: UserList
+    floor: sync
   - run: UserAdd {"name":"u$N","password":"secret"}
     after: &delete-user UserDelete {"name":"u$N"}
     floor: bcrypt
@@ -193,7 +203,9 @@ cases:
     after: *delete-user
     floor: sync
   - run: RoleGet {"role":"all"}
+    floor: sync
   - run: RoleList
+    floor: sync
   - run: &add-role RoleAdd {"name":"r$N"}
     after: &delete-role RoleDelete {"role":"r$N"}
     floor: sync
