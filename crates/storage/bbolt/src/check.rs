@@ -9,6 +9,7 @@ use crate::format::{
 };
 use crate::page::Page;
 use crate::space::Space;
+use crate::sweep::Sweep;
 use crate::walk::PageSet;
 
 /// Maximum number of findings reported. A file with more is beyond repair, and the list must stay
@@ -65,6 +66,9 @@ const PROGRESS_INTERVAL_BYTES: u64 = 16 << 20;
 
 struct Checker<'a, 's> {
     space: Space<'a>,
+    sweep: Sweep,
+    /// The copy of a leaf.
+    buffer: Vec<u8>,
     on_progress: ProgressCallback<'s>,
     checked: u64,
     next_report: u64,
@@ -86,6 +90,8 @@ pub(crate) fn check(
 ) -> Findings {
     let mut checker = Checker {
         space,
+        sweep: Sweep::default(),
+        buffer: Vec::new(),
         on_progress,
         checked: 0,
         next_report: PROGRESS_INTERVAL_BYTES,
@@ -215,22 +221,26 @@ impl<'a> Checker<'a, '_> {
             self.report(id, format!("page {id}: tree too deep"));
             return;
         }
-        self.space.read_ahead(id);
-        let page = match self.space.page(id) {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        let copy = self.sweep.copy_of_leaf(&self.space, id, &mut buffer);
+        let is_copied = copy.is_some();
+        if let Some(leaf) = copy {
+            self.page(&leaf, bounds, depth);
+        }
+        self.buffer = buffer;
+        if is_copied {
+            return;
+        }
+        let page = match self.sweep.page(&self.space, id) {
             Ok(page) => page,
             Err(e @ Error::Io { .. }) => return self.report(id, format!("page {id}: {e}")),
             Err(e) => return self.report_error(&e),
         };
-        if !self.mark_reachable(id, (page.len() / self.space.page_size()) as u64) {
-            return;
-        }
-        self.shape(&page, depth);
-        self.keys(&page, bounds);
-        if page.is_leaf() {
-            self.elements(&page);
+        if !self.page(&page, bounds, depth) || page.is_leaf() {
             return;
         }
         for i in 0..page.count() {
+            self.sweep.note_access(&self.space, &page);
             let (Ok((low, _)), Ok(child)) = (page.key(i), page.child(i)) else {
                 continue;
             };
@@ -250,8 +260,21 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
+    /// Checks a page without its descendants. Returns false if it has been visited before.
+    fn page(&mut self, page: &Page<'_>, bounds: Bounds<'_>, depth: usize) -> bool {
+        if !self.mark_reachable(page.id(), (page.len() / self.space.page_size()) as u64) {
+            return false;
+        }
+        self.shape(page, depth);
+        self.keys(page, bounds);
+        if page.is_leaf() {
+            self.elements(page);
+        }
+        true
+    }
+
     /// Checks that a page has enough elements, and that all leaves of a bucket have the same depth.
-    fn shape(&mut self, page: &Page<'a>, depth: usize) {
+    fn shape(&mut self, page: &Page<'_>, depth: usize) {
         let id = page.id();
         let is_strict = self.rules == Rules::Writers;
         if page.count() == 0 && (!page.is_leaf() || (depth > 0 && is_strict)) {
@@ -270,7 +293,7 @@ impl<'a> Checker<'a, '_> {
     }
 
     /// Checks that the keys are ascending and within `bounds`.
-    fn keys(&mut self, page: &Page<'a>, bounds: Bounds<'a>) {
+    fn keys(&mut self, page: &Page<'_>, bounds: Bounds<'_>) {
         let kind = if page.is_leaf() { "leaf" } else { "branch" };
         let at = |i: usize, key: &[u8]| {
             format!("key[{i}]=(hex){} on {kind} page({})", Hex(key), page.id())
@@ -331,7 +354,7 @@ impl<'a> Checker<'a, '_> {
 
     /// Checks that values lie inside the page, and that each bucket has a root page or an inline
     /// page.
-    fn elements(&mut self, page: &Page<'a>) {
+    fn elements(&mut self, page: &Page<'_>) {
         for i in 0..page.count() {
             let element = match page.element(i) {
                 Ok(element) => element,
@@ -361,7 +384,7 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    fn inline(&mut self, parent: PageId, inline: &Page<'a>) {
+    fn inline(&mut self, parent: PageId, inline: &Page<'_>) {
         self.keys(inline, Bounds::default());
         for i in 0..inline.count() {
             match inline.element(i) {

@@ -7,6 +7,7 @@ use crate::format::{ELEMENT_BUCKET, MAX_DEPTH};
 use crate::page::Element;
 use crate::prefetch::Prefetcher;
 use crate::space::{NodeRef, Space, View};
+use crate::sweep::Sweep;
 
 /// A key and its value. The value is `None` for a nested bucket.
 pub type Item<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -22,6 +23,7 @@ pub struct Cursor<'a> {
     root: NodeRef<'a>,
     stack: SmallVec<Frame<'a>, 6>,
     prefetcher: Prefetcher,
+    sweep: Sweep,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +46,7 @@ impl<'a> Cursor<'a> {
             root,
             stack: SmallVec::new(),
             prefetcher: Prefetcher::default(),
+            sweep: Sweep::default(),
         }
     }
 
@@ -189,10 +192,12 @@ impl<'a> Cursor<'a> {
             return Err(corrupt(branch.page_id(), "branch without children"));
         }
         match branch {
-            View::Page(page) => self
-                .prefetcher
-                .child(&self.space, &page, index)
-                .map(View::Page),
+            View::Page(page) => {
+                self.sweep.note_access(&self.space, &page);
+                let id = page.child(index)?;
+                let read = |space: &Space<'a>| self.prefetcher.child(space, &page, index);
+                self.sweep.page_with(&self.space, id, read).map(View::Page)
+            }
             View::Node(..) => self.space.view(branch.child(index)?),
         }
     }
@@ -225,7 +230,8 @@ impl<'a> Cursor<'a> {
     }
 }
 
-fn item_of(element: Element<'_>) -> Item<'_> {
+#[inline]
+pub(crate) fn item_of(element: Element<'_>) -> Item<'_> {
     let is_bucket = element.flags & ELEMENT_BUCKET != 0;
     (element.key, (!is_bucket).then_some(element.value))
 }

@@ -1,7 +1,7 @@
 //! Page listing for inspection tools.
 
 use crate::error::Error;
-use crate::format::{FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, NO_FREELIST};
+use crate::format::NO_FREELIST;
 use crate::read::ReadTx;
 use crate::walk;
 
@@ -37,36 +37,37 @@ impl ReadTx {
     /// Returns all pages of this state in file order. Fails if a page is corrupt.
     pub fn pages(&self) -> Result<Vec<PageInfo>, Error> {
         let space = self.space();
-        let meta = self.meta();
-        let mut free = walk::inventory(space, meta)?.freelist.all();
-        free.sort_unstable();
-        let mut pages = Vec::new();
-        let mut id = 0;
-        while id < space.high_water() {
-            let info = |kind, items, overflow| PageInfo {
-                id,
-                kind,
-                items,
-                overflow,
-            };
-            let page = if id < 2 {
-                info(PageKind::Meta, 0, 0)
-            } else if free.binary_search(&id).is_ok() {
-                info(PageKind::Free, 0, 0)
+        let without_items = |id, kind| PageInfo {
+            id,
+            kind,
+            items: 0,
+            overflow: 0,
+        };
+        let mut pages = Vec::from([0, 1].map(|id| without_items(id, PageKind::Meta)));
+        let inventory = walk::inventory_with(space, self.meta(), |page| {
+            let kind = if page.is_leaf() {
+                PageKind::Leaf
             } else {
-                space.read_ahead(id);
-                let header = space.header(id)?;
-                let kind = match header.flags {
-                    FLAG_BRANCH => PageKind::Branch,
-                    FLAG_LEAF => PageKind::Leaf,
-                    FLAG_FREELIST => PageKind::Freelist,
-                    _ => PageKind::Free,
-                };
-                info(kind, header.count.into(), header.overflow.into())
+                PageKind::Branch
             };
-            id += 1 + page.overflow;
-            pages.push(page);
+            pages.push(PageInfo {
+                id: page.id(),
+                kind,
+                items: page.count() as u64,
+                overflow: (page.len() / space.page_size() - 1) as u64,
+            });
+        })?;
+        if let Some(span) = inventory.freelist_page {
+            pages.push(PageInfo {
+                id: span.start,
+                kind: PageKind::Freelist,
+                items: space.header(span.start)?.count.into(),
+                overflow: span.len - 1,
+            });
         }
+        let free = inventory.freelist.all().into_iter();
+        pages.extend(free.map(|id| without_items(id, PageKind::Free)));
+        pages.sort_unstable_by_key(|page| page.id);
         Ok(pages)
     }
 

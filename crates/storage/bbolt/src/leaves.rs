@@ -13,6 +13,7 @@ use crate::error::{Error, corrupt};
 use crate::format::{MAX_DEPTH, PageId};
 use crate::page::Page;
 use crate::space::{NodeRef, Space};
+use crate::sweep::Sweep;
 
 /// Number of branch pages that are requested together.
 const BRANCHES_PER_REQUEST: usize = 128;
@@ -57,6 +58,7 @@ impl Level {
         visit: &mut dyn FnMut(&Page<'a>) -> Result<(), Error>,
     ) -> Result<Self, Error> {
         let mut below = Self::default();
+        let mut sweep = Sweep::default();
         let file_bytes = space.high_water() * space.page_size() as u64;
         for (rank, id) in self.pages.iter().enumerate() {
             if rank.is_multiple_of(BRANCHES_PER_REQUEST) {
@@ -64,6 +66,7 @@ impl Level {
                 next.for_each(|id| space.request(*id, 1));
             }
             let page = space.page_with_overflow_requested(*id)?;
+            sweep.note_access(space, &page);
             if page.is_leaf() {
                 below.push(*id, self.bound(rank));
                 continue;
@@ -142,13 +145,18 @@ impl<'a> Leaves<'a> {
         numbers: Range<usize>,
         mut visit: impl FnMut(Item<'a>) -> Result<(), E>,
     ) -> Result<(), E> {
+        let mut sweep = Sweep::default();
         for number in numbers.start..numbers.end.min(self.count()) {
             match self.ranks.get(number) {
                 Some(&rank) => {
-                    let id = self.level.pages[rank];
+                    let page = sweep.page(&self.space, self.level.pages[rank])?;
                     let is_last = rank + 1 == self.count();
                     let end = (!is_last).then(|| self.level.bound(rank + 1));
-                    self.read(NodeRef::Page(id), (self.level.bound(rank), end), &mut visit)?;
+                    self.read(
+                        NodeRef::Inline(page),
+                        (self.level.bound(rank), end),
+                        &mut visit,
+                    )?;
                 }
                 None => self.read(self.root, (&[], None), &mut visit)?,
             }
@@ -164,8 +172,8 @@ impl<'a> Leaves<'a> {
         visit: &mut impl FnMut(Item<'a>) -> Result<(), E>,
     ) -> Result<(), E> {
         let id = match leaf {
-            NodeRef::Page(id) => self.space.page_reading_ahead(id)?.id(),
-            NodeRef::Node(_) | NodeRef::Inline(_) => 0,
+            NodeRef::Inline(page) => page.id(),
+            NodeRef::Node(_) | NodeRef::Page(_) => 0,
         };
         let mut cursor = Cursor::new(self.space, leaf);
         let mut item = cursor.first()?;

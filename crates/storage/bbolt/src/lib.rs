@@ -17,6 +17,7 @@
 //! live state references (`freelist`). It then writes those pages, syncs, and writes one of the two
 //! meta pages (`commit`). `space` is the only module that creates slices from the memory mapping.
 
+mod branches;
 mod bucket;
 mod bulk;
 mod changes;
@@ -32,6 +33,7 @@ mod growth;
 mod inspect;
 mod leaves;
 mod lookups;
+mod multi_get;
 mod new_leaf;
 mod nodes;
 mod open;
@@ -40,11 +42,13 @@ mod page;
 mod prefetch;
 mod raw;
 mod read;
+mod scan;
 mod space;
 mod spill;
 mod split;
 mod stats;
 mod surgery;
+mod sweep;
 mod walk;
 mod write;
 
@@ -62,6 +66,7 @@ pub use leaves::Leaves;
 pub use options::Options;
 pub use raw::{MetaFields, RawItem, RawPage, page_size};
 pub use read::ReadTx;
+pub use scan::Order;
 pub use stats::BucketStats;
 pub use surgery::{abandon_freelist, revert_last_transaction};
 pub use write::{BucketMut, WriteTx};

@@ -1,9 +1,7 @@
 //! Bounds-checked access to branch and leaf pages.
 
 use crate::error::{Error, corrupt};
-use crate::format::{
-    ELEMENT_LEN, FLAG_BRANCH, FLAG_LEAF, Header, PAGE_HEADER_LEN, PageId, u32_at, u64_at,
-};
+use crate::format::{ELEMENT_LEN, FLAG_BRANCH, FLAG_LEAF, Header, PAGE_HEADER_LEN, PageId, u64_at};
 
 /// Location of bytes: an offset in the mapping (chunk 0) or in a chunk of a write transaction's
 /// arena.
@@ -94,29 +92,29 @@ impl<'a> Page<'a> {
         self.data.len()
     }
 
+    #[inline]
     fn element_bytes(&self, index: usize) -> Result<(usize, &'a [u8; ELEMENT_LEN]), Error> {
         let at = PAGE_HEADER_LEN + index * ELEMENT_LEN;
-        let bytes = self
-            .data
-            .get(at..at + ELEMENT_LEN)
-            .and_then(|b| b.try_into().ok());
-        bytes
-            .map(|b| (at, b))
-            .ok_or(corrupt(self.id, "element outside of the page"))
+        match self.data.get(at..).and_then(<[u8]>::first_chunk) {
+            Some(bytes) => Ok((at, bytes)),
+            None => Err(corrupt(self.id, "element outside of the page")),
+        }
     }
 
+    #[inline]
     fn bytes(&self, start: usize, len: usize) -> Result<&'a [u8], Error> {
         self.data
             .get(start..start + len)
-            .ok_or(corrupt(self.id, "element data outside of the page"))
+            .ok_or_else(|| corrupt(self.id, "element data outside of the page"))
     }
 
     /// Returns the key of element `index` and its location.
+    #[inline]
     pub(crate) fn key(&self, index: usize) -> Result<(&'a [u8], Location), Error> {
         let (at, element) = self.element_bytes(index)?;
         let (pos_at, len_at) = if self.leaf { (4, 8) } else { (0, 4) };
-        let pos = u32_at(element, pos_at).unwrap_or(0) as usize;
-        let len = u32_at(element, len_at).unwrap_or(0) as usize;
+        let pos = field(element, pos_at) as usize;
+        let len = field(element, len_at) as usize;
         Ok((self.bytes(at + pos, len)?, self.location.plus(at + pos)))
     }
 
@@ -127,23 +125,30 @@ impl<'a> Page<'a> {
     }
 
     /// Returns the flags of leaf element `index`.
+    #[inline]
     pub(crate) fn flags(&self, index: usize) -> Result<u32, Error> {
         let (_, element) = self.element_bytes(index)?;
-        Ok(u32_at(element, 0).unwrap_or(0))
+        Ok(field(element, 0))
     }
 
     /// Returns leaf element `index`.
+    #[inline]
     pub(crate) fn element(&self, index: usize) -> Result<Element<'a>, Error> {
         let (at, element) = self.element_bytes(index)?;
-        let field = |i| u32_at(element, i).unwrap_or(0);
-        let start = at + field(4) as usize;
-        let key_len = field(8) as usize;
-        let value_len = field(12) as usize;
+        let start = at + field(element, 4) as usize;
+        let key_len = field(element, 8) as usize;
+        let value_len = field(element, 12) as usize;
         Ok(Element {
-            flags: field(0),
+            flags: field(element, 0),
             key: self.bytes(start, key_len)?,
             value: self.bytes(start + key_len, value_len)?,
             location: self.location.plus(start),
         })
     }
+}
+
+/// Returns the 32-bit field at byte `at` of an element.
+#[inline]
+fn field(element: &[u8; ELEMENT_LEN], at: usize) -> u32 {
+    u32::from_le_bytes(element.as_chunks::<4>().0[at / 4])
 }

@@ -77,6 +77,7 @@ impl ReadTx {
         space
             .with_cache_size(self.pin.shared.options.max_cached_bytes())
             .with_checked_reads(self.is_checked)
+            .with_releases(self.pin.shared.options.read_only)
     }
 
     fn root(&self) -> Bucket<'_> {

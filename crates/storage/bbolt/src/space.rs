@@ -1,6 +1,8 @@
 //! Page access. This is the only module that creates slices from the memory mapping.
 
-use disk::{KernelReadAhead, Map};
+use std::ops::Range;
+
+use disk::{CachedWindow, KernelReadAhead, Map};
 
 use crate::error::{Error, corrupt};
 use crate::format::{Header, PAGE_HEADER_LEN, PageId};
@@ -25,6 +27,8 @@ pub(crate) struct Space<'a> {
     is_checked: bool,
     /// See [`Space::with_cache_size`].
     exceeds_cache: bool,
+    /// See [`Space::with_releases`].
+    releases_pages: bool,
 }
 
 /// Whether a lookup also reads the surroundings of the uncached pages that it needs.
@@ -41,7 +45,7 @@ pub(crate) enum NodeRef<'a> {
     Page(PageId),
     /// A changed node.
     Node(NodeId),
-    /// The page image inside an inline bucket's value.
+    /// The page image inside an inline bucket's value, or a page that has been read already.
     Inline(Page<'a>),
 }
 
@@ -79,6 +83,7 @@ impl<'a> Space<'a> {
             nodes,
             is_checked: false,
             exceeds_cache: false,
+            releases_pages: false,
         }
     }
 
@@ -92,6 +97,23 @@ impl<'a> Space<'a> {
 
     pub(crate) fn exceeds_cache(&self) -> bool {
         self.exceeds_cache
+    }
+
+    /// Returns a space whose [sweeps](crate::sweep) unmap the pages behind them.
+    pub(crate) fn with_releases(self, releases_pages: bool) -> Self {
+        Self {
+            releases_pages,
+            ..self
+        }
+    }
+
+    pub(crate) fn releases_pages(&self) -> bool {
+        self.releases_pages
+    }
+
+    /// Unmaps a range of the file. It remains readable.
+    pub(crate) fn release(&self, offsets: Range<u64>) {
+        self.map.release_range(offsets);
     }
 
     /// Returns a space that reads each page with a system call before accessing it, so that read
@@ -144,10 +166,13 @@ impl<'a> Space<'a> {
             return Err(corrupt(id, "out of bounds"));
         }
         self.load(id, 1)?;
-        let header = self
-            .mapped(id * self.page_size, PAGE_HEADER_LEN as u64)
-            .and_then(Header::decode)
-            .ok_or(corrupt(id, "out of bounds"))?;
+        let bytes = self.mapped(id * self.page_size, PAGE_HEADER_LEN as u64);
+        self.decode_header(id, bytes.unwrap_or_default())
+    }
+
+    /// Decodes and checks the header at the start of `bytes`, which are those of the existing page `id`.
+    pub(crate) fn decode_header(&self, id: PageId, bytes: &[u8]) -> Result<Header, Error> {
+        let header = Header::decode(bytes).ok_or_else(|| corrupt(id, "out of bounds"))?;
         if header.id != id {
             return Err(corrupt(id, "page identifies itself as another one"));
         }
@@ -162,7 +187,7 @@ impl<'a> Space<'a> {
         let pages = u64::from(header.overflow) + 1;
         self.load(header.id + 1, pages - 1)?;
         self.mapped(header.id * self.page_size, pages * self.page_size)
-            .ok_or(corrupt(header.id, "out of bounds"))
+            .ok_or_else(|| corrupt(header.id, "out of bounds"))
     }
 
     /// Returns branch or leaf page `id`. Unless it has been requested, each access to an uncached part
@@ -171,12 +196,39 @@ impl<'a> Space<'a> {
         self.page_with(self.header(id)?)
     }
 
+    /// If reads are checked, returns page `id` without a read, provided that it is cached and valid.
+    pub(crate) fn cached_page(&self, id: PageId, window: &mut CachedWindow) -> Option<Page<'a>> {
+        if !self.is_checked || id >= self.high_water {
+            return None;
+        }
+        let mut has =
+            |pages: u64| window.has(self.map, id * self.page_size, pages * self.page_size);
+        if !has(1) {
+            return None;
+        }
+        let unchecked = self.with_checked_reads(false);
+        let header = unchecked.header(id).ok()?;
+        if header.overflow > 0 && !has(u64::from(header.overflow) + 1) {
+            return None;
+        }
+        unchecked.page_with(header).ok()
+    }
+
     fn page_with(&self, header: Header) -> Result<Page<'a>, Error> {
-        let location = Location {
+        Page::new(self.page_bytes(header)?, self.location(header.id), header)
+    }
+
+    /// Returns the location of the existing page `id`.
+    pub(crate) fn location(&self, id: PageId) -> Location {
+        Location {
             chunk: 0,
-            offset: header.id * self.page_size,
-        };
-        Page::new(self.page_bytes(header)?, location, header)
+            offset: id * self.page_size,
+        }
+    }
+
+    /// Fills `buffer` from the existing page `id` on, unless that needs the disk. Returns whether it did.
+    pub(crate) fn copy_if_cached(&self, id: PageId, buffer: &mut [u8]) -> bool {
+        self.map.copy_if_cached(buffer, id * self.page_size)
     }
 
     /// Starts reading `pages` pages from page `id` on into the page cache, as far as they exist.
@@ -193,15 +245,10 @@ impl<'a> Space<'a> {
         (!self.is_checked).then(|| self.map.kernel_read_ahead())
     }
 
-    /// Starts reading page `id` and the following ones, for a reader that moves forward in the file.
-    pub(crate) fn read_ahead(&self, id: PageId) {
-        self.map
-            .read_ahead(id.saturating_mul(self.page_size), self.page_size);
-    }
-
     /// Like [`Space::page`], but first requests the page and the following ones.
     pub(crate) fn page_reading_ahead(&self, id: PageId) -> Result<Page<'a>, Error> {
-        self.read_ahead(id);
+        self.map
+            .read_ahead(id.saturating_mul(self.page_size), self.page_size);
         let header = self.header(id)?;
         if header.overflow > 0 {
             let pages = u64::from(header.overflow) + 1;
@@ -231,6 +278,17 @@ impl<'a> Space<'a> {
             (_, Some(nodes)) => nodes.arena.get(location, len),
             (_, None) => &[],
         }
+    }
+
+    /// Returns the first `len` bytes of page `id` without validating it, unless that needs a read.
+    pub(crate) fn peek(&self, id: PageId, len: usize) -> Option<&'a [u8]> {
+        if self.is_checked || id < 2 || id >= self.high_water {
+            return None;
+        }
+        let offset = id * self.page_size;
+        let len = self.page_size.min(len as u64);
+        disk::if_cached(|| self.map.request(offset, len))?.ok()?;
+        self.mapped(offset, len)
     }
 
     /// Announces an access to a range of the file. Fails only inside [`disk::if_cached`].
@@ -304,6 +362,7 @@ pub(crate) enum View<'a> {
 }
 
 impl<'a> View<'a> {
+    #[inline]
     pub(crate) fn count(&self) -> usize {
         match self {
             View::Page(page) => page.count(),
@@ -348,6 +407,7 @@ impl<'a> View<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn element(&self, index: usize) -> Result<Element<'a>, Error> {
         match self {
             View::Page(page) => page.element(index),

@@ -4,6 +4,7 @@ use crate::bucket::Bucket;
 use crate::error::{Error, corrupt};
 use crate::format::{ELEMENT_BUCKET, ELEMENT_LEN, MAX_DEPTH, PAGE_HEADER_LEN};
 use crate::space::{NodeRef, View};
+use crate::sweep::Sweep;
 
 /// Page usage of a bucket, including its nested buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,12 +59,17 @@ impl BucketStats {
 impl Bucket<'_> {
     /// Computes statistics by visiting every page of the bucket. Fails if a page is corrupt.
     pub fn stats(&self) -> Result<BucketStats, Error> {
-        self.stats_within(MAX_DEPTH, &mut 0)
+        self.stats_within(MAX_DEPTH, &mut 0, &mut Sweep::default())
     }
 
     /// Computes statistics for at most `levels` levels of nesting. `seen` counts visited pages; a
     /// count above the file's page count indicates a cycle.
-    fn stats_within(&self, levels: usize, seen: &mut u64) -> Result<BucketStats, Error> {
+    fn stats_within(
+        &self,
+        levels: usize,
+        seen: &mut u64,
+        sweep: &mut Sweep,
+    ) -> Result<BucketStats, Error> {
         let mut stats = BucketStats {
             buckets: 1,
             ..BucketStats::default()
@@ -72,12 +78,16 @@ impl Bucket<'_> {
             .checked_sub(1)
             .ok_or(corrupt(0, "buckets too deep"))?;
         let mut nested = BucketStats::default();
+        let mut buffer = Vec::new();
         let mut todo = vec![(self.root(), 1)];
         while let Some((node, depth)) = todo.pop() {
-            if let NodeRef::Page(id) = node {
-                self.space().read_ahead(id);
-            }
-            let view = self.space().view(node)?;
+            let view = match node {
+                NodeRef::Page(id) => match sweep.copy_of_leaf(self.space(), id, &mut buffer) {
+                    Some(leaf) => View::Page(leaf),
+                    None => View::Page(sweep.page(self.space(), id)?),
+                },
+                other => self.space().view(other)?,
+            };
             let inline = matches!(node, NodeRef::Inline(_));
             *seen += u64::from(!inline);
             if *seen > self.space().high_water() || depth > MAX_DEPTH {
@@ -85,15 +95,20 @@ impl Bucket<'_> {
             }
             stats.depth = stats.depth.max(depth as u64);
             stats.count_page(&view, inline, self.space().page_size())?;
-            for i in 0..view.count() {
-                if !view.is_leaf() {
-                    todo.push((view.child(i)?, depth + 1));
-                    continue;
+            if !view.is_leaf() {
+                // Unlike `view`, this outlives the buffer's content.
+                let branch = self.space().view(node)?;
+                // The first child is visited first, which is the direction of the read-ahead.
+                for i in (0..branch.count()).rev() {
+                    todo.push((branch.child(i)?, depth + 1));
                 }
+                continue;
+            }
+            for i in 0..view.count() {
                 let element = view.element(i)?;
                 if element.flags & ELEMENT_BUCKET != 0 {
                     let inner = Bucket::from_value(*self.space(), element)?;
-                    nested.add(&inner.stats_within(levels, seen)?);
+                    nested.add(&inner.stats_within(levels, seen, sweep)?);
                 }
             }
         }
@@ -108,10 +123,12 @@ impl BucketStats {
     fn count_page(&mut self, view: &View<'_>, inline: bool, page_size: usize) -> Result<(), Error> {
         let mut used = (PAGE_HEADER_LEN + view.count() * ELEMENT_LEN) as u64;
         for i in 0..view.count() {
-            used += view.key(i)?.len() as u64;
-            if view.is_leaf() {
-                used += view.element(i)?.value.len() as u64;
-            }
+            used += if view.is_leaf() {
+                let element = view.element(i)?;
+                (element.key.len() + element.value.len()) as u64
+            } else {
+                view.key(i)?.len() as u64
+            };
         }
         if view.is_leaf() {
             self.keys += view.count() as u64;

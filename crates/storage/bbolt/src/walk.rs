@@ -8,6 +8,7 @@ use crate::freelist::{Freelist, Span};
 use crate::leaves::Level;
 use crate::page::Page;
 use crate::space::Space;
+use crate::sweep::Sweep;
 
 /// A set of page IDs.
 #[derive(Debug)]
@@ -73,7 +74,17 @@ pub(crate) struct Inventory {
 ///
 /// Fails if a page is referenced twice, is out of bounds or has the wrong type.
 pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Error> {
+    inventory_with(space, meta, |_| ())
+}
+
+/// Like [`inventory`], but also passes each branch and leaf to `visit`.
+pub(crate) fn inventory_with(
+    space: Space<'_>,
+    meta: &Meta,
+    mut visit: impl FnMut(&Page<'_>),
+) -> Result<Inventory, Error> {
     let _kernel = space.kernel_read_ahead();
+    let mut sweep = Sweep::default();
     let mut used = PageSet::new(space.high_water());
     let mut freelist_page = None;
     if meta.freelist != NO_FREELIST {
@@ -91,6 +102,7 @@ pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Erro
     let mut roots = vec![meta.root];
     while let Some(root) = roots.pop() {
         let mut mark_page = |page: &Page<'_>| {
+            visit(page);
             let start = page.id();
             let len = (page.len() / space.page_size()) as u64;
             mark(&mut used, Span { start, len })
@@ -99,8 +111,7 @@ pub(crate) fn inventory(space: Space<'_>, meta: &Meta) -> Result<Inventory, Erro
         // In file order, the disk is read sequentially.
         leaves.sort_unstable();
         for id in leaves {
-            space.read_ahead(id);
-            let page = space.page(id)?;
+            let page = sweep.page(&space, id)?;
             if page.is_leaf() {
                 mark_page(&page)?;
                 nested_roots(&page, &mut roots)?;

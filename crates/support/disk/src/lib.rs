@@ -27,7 +27,7 @@ pub use map::{KernelReadAhead, Map};
 pub use mounts::{Volume, listed_volumes, unmounted_volumes};
 pub use ownership::{for_file, for_member, may_change_owners};
 pub use real::{RealFs, volume_bytes};
-pub use residency::{if_cached, may_wait};
+pub use residency::{CachedWindow, if_cached, may_wait};
 pub use write_behind::WriteBehind;
 
 /// Options for opening a file.
@@ -110,6 +110,9 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn write_back(&self, _offset: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
+    /// Starts what [`File::write_back`] does, without waiting for the disk. That call, or a sync,
+    /// reports the errors.
+    fn start_write_back(&self, _offset: u64, _len: u64) {}
     /// Returns the length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Returns whether the file is empty.

@@ -62,6 +62,9 @@ pub(crate) struct Residency {
     slots: Box<[AtomicU64]>,
     page_shift: u32,
     may_call_mincore: bool,
+    /// Whether this process owns the file, or is privileged. Otherwise `mincore` may report every page
+    /// as cached.
+    is_owner: bool,
     /// Whether a read can probe a page. It must not update the access time, which waits for ext4's
     /// journal.
     may_read: AtomicBool,
@@ -75,12 +78,15 @@ impl Residency {
         let page_size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
         let is_filtered = secure_computing_mode() == Ok(SecureComputingMode::Filter);
         let disable_atime = || fcntl_setfl(file, fcntl_getfl(file)? | OFlags::NOATIME);
+        // Only an owner may do that.
+        let is_owner = disable_atime().is_ok();
         Self {
             slots: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
             page_shift: page_size.trailing_zeros(),
             // systemd's usual filter, `@system-service`, kills a process that calls `mincore`.
             may_call_mincore: !is_filtered,
-            may_read: AtomicBool::new(disable_atime().is_ok()),
+            is_owner,
+            may_read: AtomicBool::new(is_owner),
             reported: OnceLock::new(),
         }
     }
@@ -165,15 +171,53 @@ impl Residency {
         if !self.may_read.load(Ordering::Relaxed) {
             return None;
         }
-        let mut byte = [0];
-        let offset = page << self.page_shift;
-        let buffers = &mut [IoSliceMut::new(&mut byte)];
-        let result = preadv2(&**map.file, buffers, offset, ReadWriteFlags::NOWAIT);
-        let is_cached = was_cached(result);
+        let is_cached = was_cached(map.read_without_waiting(&mut [0], page << self.page_shift));
         if is_cached.is_none() {
             self.may_read.store(false, Ordering::Relaxed);
         }
         is_cached
+    }
+}
+
+impl Map {
+    /// Copies a range of the file into `buffer`, provided that all of it is in the page cache and the
+    /// file system can report that. Returns whether it did.
+    pub fn copy_if_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        self.read_without_waiting(buffer, offset) == Ok(buffer.len())
+    }
+
+    fn read_without_waiting(&self, buffer: &mut [u8], offset: u64) -> rustix::io::Result<usize> {
+        let buffers = &mut [IoSliceMut::new(buffer)];
+        preadv2(&**self.file, buffers, offset, ReadWriteFlags::NOWAIT)
+    }
+}
+
+/// The cached pages of the one window that a scan is in. A cached page is readable, so the scan needs
+/// no [`Map::load`] for it. [`Residency`] remembers pages for too long to prove that.
+#[derive(Clone, Debug, Default)]
+pub struct CachedWindow {
+    number: Option<u64>,
+    /// A bit for each cached page.
+    pages: u64,
+}
+
+impl CachedWindow {
+    /// Moves to a range of `map`, and returns whether all of it is known to be cached.
+    pub fn has(&mut self, map: &Map, offset: u64, len: u64) -> bool {
+        let residency = &map.residency;
+        let end = offset.saturating_add(len);
+        if !residency.is_owner || end > map.len() as u64 {
+            return false;
+        }
+        let shift = residency.page_shift;
+        (offset >> shift..end.div_ceil(1 << shift)).all(|page| {
+            let number = page / WINDOW_PAGES;
+            if self.number != Some(number) {
+                self.number = Some(number);
+                self.pages = residency.probe_window(map, number).unwrap_or(0);
+            }
+            self.pages & (1 << (page % WINDOW_PAGES)) != 0
+        })
     }
 }
 

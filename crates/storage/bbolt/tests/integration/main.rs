@@ -16,3 +16,4 @@ mod hostile;
 mod model;
 mod scattered;
 mod shapes;
+mod sweeps;

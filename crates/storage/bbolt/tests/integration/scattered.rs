@@ -150,13 +150,14 @@ fn scans_of_a_file_that_fits_into_the_cache_read_ahead() {
         }
     });
     reads_ahead("a lookup", &|_, bucket| {
-        bucket.lookups()(&keys[100]).unwrap();
+        bucket.get_many(&[&keys[100]]).unwrap();
     });
     reads_ahead("the checked leaves", &|tx, _| {
         let tx = tx.with_checked_reads();
         let bucket = tx.bucket(b"key").unwrap().unwrap();
         let ignore = |_| Ok::<_, bbolt::Error>(());
-        bucket.leaves().unwrap().try_for_each(0..1, ignore).unwrap();
+        // The search for the leaves has cached one of them.
+        bucket.leaves().unwrap().try_for_each(0..2, ignore).unwrap();
     });
     reads_ahead("a copy", &|tx, _| {
         tx.copy_chunk(1 << 20, &mut [0; 4096]).unwrap();
