@@ -44,13 +44,7 @@ pub use status::{Status, status};
 /// Runs `etcdutl` with the arguments of this process and returns the exit code.
 pub fn main() -> u8 {
     logging::check_client_level();
-    let config = logging::Config {
-        format: logging::Format::Tool,
-        ..logging::Config::default()
-    };
-    logging::init();
-    // The only output is standard error, so a failure could not be reported anyway.
-    let _ = logging::reconfigure(&config);
+    logging::init_for_tool();
     let code = program().main();
     logging::flush();
     code

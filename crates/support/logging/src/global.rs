@@ -20,6 +20,9 @@ use crate::{
 
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
+/// The format of the pipeline before any [`reconfigure`], unless it is the default.
+static INITIAL_FORMAT: OnceLock<Format> = OnceLock::new();
+
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
 
 static PIPELINE: LazyLock<RwLock<Arc<Pipeline>>> =
@@ -54,7 +57,11 @@ impl Pipeline {
     /// Returns the pipeline used before configuration. It has no outputs if standard error is
     /// unavailable.
     fn initial() -> Self {
-        Self::open(&Config::default()).unwrap_or_else(|_| Self {
+        let mut config = Config::default();
+        if let Some(format) = INITIAL_FORMAT.get() {
+            config.format = *format;
+        }
+        Self::open(&config).unwrap_or_else(|_| Self {
             format: Format::Json,
             outputs: Vec::new(),
             sampler: None,
@@ -110,6 +117,13 @@ pub fn init() {
             std::process::exit(2);
         }));
     }
+}
+
+/// Like [`init`], but in [`Format::Tool`]. Most commands log nothing, so the writer thread is started
+/// and the time zone is loaded only for the first line.
+pub fn init_for_tool() {
+    INITIAL_FORMAT.get_or_init(|| Format::Tool);
+    init();
 }
 
 /// Returns whether [`init`] was called. It never is in a program that embeds the server.
@@ -176,8 +190,10 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// exits.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_TIMEOUT;
-    for output in &current().outputs {
-        output.flush(deadline);
+    if LazyLock::get(&PIPELINE).is_some() {
+        for output in &current().outputs {
+            output.flush(deadline);
+        }
     }
     if let Some(Some(output)) = PRINT_OUTPUT.get() {
         output.flush(deadline);

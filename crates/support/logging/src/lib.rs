@@ -39,8 +39,8 @@ mod value;
 pub use clients::{check_client_level, client_level};
 pub use config::{Config, Error, Format, Rotation, Target};
 pub use global::{
-    emit, fatal, flush, init, is_installed, level, line, panic, print, print_last, reconfigure,
-    set_level, timestamp,
+    emit, fatal, flush, init, init_for_tool, is_installed, level, line, panic, print, print_last,
+    reconfigure, set_level, timestamp,
 };
 pub use go_compat::GoDuration;
 pub use level::Level;
