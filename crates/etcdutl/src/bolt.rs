@@ -8,9 +8,10 @@ pub mod surgery;
 
 use std::io::Write;
 use std::path::Path;
+use std::sync::Arc;
 
-use disk::{File, Fs, OpenOptions};
-use go_compat::hex_bytes;
+use disk::{File, Fs, OpenOptions, WriteBehind};
+use go_compat::{hex_bytes, is_printable, push_hex, push_quoted};
 use sha2::{Digest as _, Sha256};
 
 use crate::files::{self, Database};
@@ -52,34 +53,26 @@ pub fn unhex(text: &str) -> Result<Vec<u8>, Error> {
         .collect())
 }
 
-/// Whether the bytes are printable UTF-8.
-fn is_printable(bytes: &[u8]) -> bool {
-    // Quoting escapes every unprintable character, and otherwise only `"` and `\`.
-    let quoted = go_compat::quote_bytes(bytes);
-    let escaped = bytes
-        .iter()
-        .filter(|byte| matches!(byte, b'"' | b'\\'))
-        .count();
-    quoted.len() == bytes.len() + escaped + 2
-}
-
-/// Formats bytes as `--format` specifies. Fails for an unknown format.
-pub fn format(bytes: &[u8], format: &str) -> Result<Vec<u8>, Error> {
-    Ok(match format {
-        "auto" if is_printable(bytes) => bytes.to_vec(),
-        "auto" | "hex" => hex_bytes(bytes).into_bytes(),
-        "ascii-encoded" => go_compat::quote_bytes(bytes).into_bytes(),
-        "bytes" => bytes.to_vec(),
+/// Appends bytes as `--format` specifies, and a line break. Fails for an unknown format.
+pub fn push_line(out: &mut Vec<u8>, bytes: &[u8], format: &str) -> Result<(), Error> {
+    match format {
+        "auto" if is_printable(bytes) => out.extend_from_slice(bytes),
+        "auto" | "hex" => push_hex(out, bytes),
+        "ascii-encoded" => push_quoted(out, bytes),
+        "bytes" => out.extend_from_slice(bytes),
         "redacted" => {
-            let digest = hex_bytes(&Sha256::digest(bytes));
-            format!("<redacted len:{} sha256:{digest}>", bytes.len()).into_bytes()
+            write!(out, "<redacted len:{} sha256:", bytes.len())?;
+            push_hex(out, &Sha256::digest(bytes));
+            out.push(b'>');
         }
         _ => {
             return Err(Error::Other(format!(
                 "formatBytes: unsupported format: {format}"
             )));
         }
-    })
+    }
+    out.push(b'\n');
+    Ok(())
 }
 
 /// Returns the number of top-level buckets whose names start with `prefix`, and the sum of their
@@ -248,16 +241,31 @@ fn with_nested_bucket(
     }
 }
 
-fn copy(source: &dyn File, target: &dyn File) -> std::io::Result<()> {
+/// Copies the file `from` to the new file `to`, and returns both. The disk writes meanwhile, but the
+/// caller must still sync the copy.
+fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<[Arc<dyn File>; 2], Error> {
+    let source = fs
+        .open(from, OpenOptions::read())
+        .map_err(Error::file("open", from))?;
+    let target = fs
+        .open(to, OpenOptions::create())
+        .map_err(Error::file("open", to))?;
+    copy_content(source.as_ref(), &target).map_err(Error::file("copy", from))?;
+    Ok([source, target])
+}
+
+fn copy_content(source: &dyn File, target: &Arc<dyn File>) -> std::io::Result<()> {
+    let mut write_behind = WriteBehind::new(Arc::clone(target))?;
     let mut chunk = vec![0; COPY_CHUNK_BYTES];
     let mut offset = 0;
     loop {
         let len = source.read_at(&mut chunk, offset)?;
         if len == 0 {
-            return Ok(());
+            return write_behind.finish();
         }
         target.write_all_at(&chunk[..len], offset)?;
         offset += len as u64;
+        write_behind.on_progress(offset);
     }
 }
 
@@ -289,7 +297,7 @@ fn create_atomically(
 
 #[cfg(test)]
 mod tests {
-    use super::format;
+    use super::push_line;
 
     #[test]
     fn formats_bytes() {
@@ -301,8 +309,10 @@ mod tests {
             ("hex", b"key", "6b6579"),
             ("ascii-encoded", b"\x00k", "\"\\x00k\""),
         ] {
-            assert_eq!(format(bytes, format_name).unwrap(), want.as_bytes());
+            let mut line = Vec::new();
+            push_line(&mut line, bytes, format_name).unwrap();
+            assert_eq!(line, format!("{want}\n").as_bytes());
         }
-        assert!(format(b"", "foo").is_err());
+        assert!(push_line(&mut Vec::new(), b"", "foo").is_err());
     }
 }

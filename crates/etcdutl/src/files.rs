@@ -84,13 +84,7 @@ impl Database {
         let Some(bucket) = self.tx.bucket(bucket.name().as_bytes())? else {
             return Ok(());
         };
-        let mut cursor = bucket.cursor();
-        let mut item = cursor.first()?;
-        while let Some((key, value)) = item {
-            visit(key, value.unwrap_or_default())?;
-            item = cursor.next()?;
-        }
-        Ok(())
+        bucket.try_for_each(|(key, value)| visit(key, value.unwrap_or_default()))
     }
 }
 

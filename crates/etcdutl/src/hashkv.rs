@@ -1,18 +1,21 @@
 //! Offline `HashKV`: the hash of the key history that members compare.
 
-use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
+use std::ops::ControlFlow;
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
 
-use backend::Bucket;
+use backend::{Bucket, Crc32c};
+use bbolt::Order;
+use hashbrown::HashSet;
 use mvcc::{FINISHED_COMPACTION, HashKv, Revision, SCHEDULED_COMPACTION};
 
 use crate::files::{self, Database};
 use crate::{Error, Interrupt, Progress, snapshot_file};
 
-/// Interval, in bytes read, at which mapped memory is released.
-const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
+/// Interval, in bytes read, at which progress is reported.
+const PROGRESS_INTERVAL_BYTES: u64 = 16 << 20;
 /// Maximum number of distinct keys per pass. Their hashes take about 40 MB of memory.
 const MAX_KEYS_PER_PASS: usize = 3_500_000;
 /// The name of the key bucket, which is also the first input of the hash.
@@ -39,16 +42,22 @@ pub fn hash_kv(
             )),
         },
     )?;
+    let records = Records {
+        database: &database,
+        interrupt,
+    };
+    // The checksum of a snapshot takes longer than the hash, so both run at once.
+    let (hash, verified) = thread::scope(|scope| {
+        let verifying = scope.spawn(|| snapshot_file::verify(&disk::RealFs, path, interrupt));
+        let hash = records.hash(revision, MAX_KEYS_PER_PASS);
+        (hash, verifying.join())
+    });
     // The hash of a damaged snapshot still shows whether its keys are affected.
-    if let Err(error) = snapshot_file::verify(&disk::RealFs, path, interrupt) {
+    if let Err(error) = verified.unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
         interrupt.check()?;
         tracing::error!(%error, "the snapshot is damaged");
     }
-    Records {
-        database: &database,
-        interrupt,
-    }
-    .hash(revision, MAX_KEYS_PER_PASS)
+    hash
 }
 
 /// A callback that receives a record's revision, tombstone flag, bucket key and value. Returns
@@ -168,7 +177,7 @@ impl Records<'_> {
         for pass in 0..passes {
             let mut known = HashSet::new();
             let mut old = 0;
-            self.visit(false, &mut |revision, tombstone, _, value| {
+            self.visit(Order::Descending, &mut |revision, tombstone, _, value| {
                 if revision.main > at {
                     return Ok(true);
                 }
@@ -193,9 +202,10 @@ impl Records<'_> {
     }
 
     fn checksum(&self, compacted: i64, at: i64, visible: &VisibleRecords) -> Result<u32, Error> {
-        let mut hash = crc32c::crc32c(KEY_BUCKET);
+        let mut hash = Crc32c::default();
+        hash.append(KEY_BUCKET);
         let mut old = 0;
-        self.visit(true, &mut |revision, tombstone, key, value| {
+        self.visit(Order::Ascending, &mut |revision, tombstone, key, value| {
             if revision.main > at {
                 return Ok(false);
             }
@@ -206,46 +216,34 @@ impl Records<'_> {
                     return Ok(true);
                 }
             }
-            hash = crc32c::crc32c_append(hash, key);
-            hash = crc32c::crc32c_append(hash, value);
+            hash.append(key);
+            hash.append(value);
             Ok(true)
         })?;
-        Ok(hash)
+        Ok(hash.value())
     }
 
-    /// Calls `visit` for each record, oldest first if `forward`, until it returns `false`.
-    fn visit(&self, forward: bool, visit: &mut Visit<'_>) -> Result<(), Error> {
+    /// Calls `visit` for each record in the order of their revisions, until it returns `false`.
+    fn visit(&self, order: Order, visit: &mut Visit<'_>) -> Result<(), Error> {
         let Some(bucket) = self.database.tx.bucket(KEY_BUCKET)? else {
             return Ok(());
         };
         let progress = Progress::new(self.interrupt, "hashing", self.database.tx.size());
         let mut read = 0;
-        let mut released = 0;
-        let mut cursor = bucket.cursor();
-        let mut item = if forward {
-            cursor.first()?
-        } else {
-            cursor.last()?
-        };
-        while let Some((key, value)) = item {
+        let mut reported = 0;
+        bucket.scan(order, |(key, value)| {
             let value = value.unwrap_or_default();
             let (revision, tombstone) = Revision::parse(key)?;
             if !visit(revision, tombstone, key, value)? {
-                break;
+                return Ok(ControlFlow::Break(()));
             }
             read += (key.len() + value.len()) as u64;
-            if read - released >= RELEASE_INTERVAL_BYTES {
-                released = read;
-                self.database.tx.release_memory();
+            if read - reported >= PROGRESS_INTERVAL_BYTES {
+                reported = read;
                 progress.reached(read)?;
             }
-            item = if forward {
-                cursor.next()?
-            } else {
-                cursor.prev()?
-            };
-        }
-        Ok(())
+            Ok(ControlFlow::Continue(()))
+        })
     }
 }
 

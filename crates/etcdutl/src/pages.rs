@@ -51,10 +51,10 @@ pub(crate) fn check_pages(
     interrupt: &Interrupt,
 ) -> Result<PageReport, Error> {
     let progress = Progress::new(interrupt, "checking", database.tx.size());
-    let found = database.tx.check_with_progress(strict, &mut |done| {
-        database.tx.release_memory();
-        progress.reached(done).is_ok()
-    });
+    let mut should_continue = |done| progress.reached(done).is_ok();
+    let found = database
+        .tx
+        .check_with_progress(strict, &mut should_continue);
     interrupt.check()?;
     Ok(PageReport {
         errors: found.errors.iter().map(ToString::to_string).collect(),

@@ -46,16 +46,14 @@ impl BucketTree {
             .checked_sub(1)
             .ok_or_else(|| Error::Other("buckets too deep".to_owned()))?;
         let mut tree = Self::named(name);
-        let mut cursor = bucket.cursor();
-        let mut item = cursor.first()?;
-        while let Some((key, value)) = item {
+        bucket.try_for_each(|(key, value)| {
             if value.is_some() {
                 tree.keys += 1;
             } else if let Some(inner) = bucket.bucket(key)? {
                 tree.buckets.push(Self::read(key, &inner, levels)?);
             }
-            item = cursor.next()?;
-        }
+            Ok::<_, Error>(())
+        })?;
         Ok(tree)
     }
 

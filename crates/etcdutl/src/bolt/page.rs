@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bbolt::{PageKind, RawItem, RawPage};
 use disk::{File, OpenOptions};
 
-use super::{format, is_printable};
+use super::push_line;
 use crate::{Error, files};
 
 /// A database file, read page by page.
@@ -58,14 +58,13 @@ impl Pages {
     pub fn show(&self, id: u64, value_format: &str, out: &mut dyn Write) -> Result<u64, Error> {
         let page = self.read(id)?;
         let pages = u64::from(page.overflow()) + 1;
-        writeln!(out, "Page ID:    {id}")?;
-        writeln!(out, "Page Type:  {}", type_name(&page))?;
         writeln!(
             out,
-            "Total Size: {} bytes",
-            pages * u64::from(self.page_size)
+            "Page ID:    {id}\nPage Type:  {}\nTotal Size: {} bytes\nOverflow pages: {}",
+            type_name(&page),
+            pages * u64::from(self.page_size),
+            page.overflow()
         )?;
-        writeln!(out, "Overflow pages: {}", page.overflow())?;
         match page.kind() {
             Some(PageKind::Meta) => show_meta(&page, out)?,
             Some(PageKind::Freelist) => {
@@ -139,25 +138,26 @@ fn show_meta(page: &RawPage, out: &mut dyn Write) -> Result<(), Error> {
 
 fn show_items(page: &RawPage, value_format: &str, out: &mut dyn Write) -> Result<(), Error> {
     writeln!(out, "Item Count: {}\n", page.count())?;
+    let mut line = Vec::new();
     for index in 0..page.count() as usize {
-        let (key, shown) = match page.item(index)? {
-            RawItem::Value { key, value } => (key, format(value, value_format)?),
-            RawItem::Bucket {
-                key,
-                root,
-                sequence,
-                ..
-            } => (key, format!("<pgid={root},seq={sequence}>").into_bytes()),
-            RawItem::Child { key, page } => (key, format!("<pgid={page}>").into_bytes()),
-        };
-        let key = if is_printable(key) {
-            go_compat::quote_bytes(key)
+        let item = page.item(index)?;
+        let (RawItem::Value { key, .. } | RawItem::Bucket { key, .. } | RawItem::Child { key, .. }) =
+            item;
+        line.clear();
+        if go_compat::is_printable(key) {
+            go_compat::push_quoted(&mut line, key);
         } else {
-            go_compat::hex_bytes(key)
-        };
-        write!(out, "{key}: ")?;
-        out.write_all(&shown)?;
-        writeln!(out)?;
+            go_compat::push_hex(&mut line, key);
+        }
+        line.extend_from_slice(b": ");
+        match item {
+            RawItem::Value { value, .. } => push_line(&mut line, value, value_format)?,
+            RawItem::Bucket { root, sequence, .. } => {
+                writeln!(line, "<pgid={root},seq={sequence}>")?
+            }
+            RawItem::Child { page, .. } => writeln!(line, "<pgid={page}>")?,
+        }
+        out.write_all(&line)?;
     }
     Ok(())
 }

@@ -21,13 +21,7 @@ fn on_copy(
     files::must_exist(from)?;
     let fs = disk::for_file(to);
     create_atomically(fs.as_ref(), to, &|temporary| {
-        let source = fs
-            .open(from, OpenOptions::read())
-            .map_err(Error::file("open", from))?;
-        let target = fs
-            .open(temporary, OpenOptions::create())
-            .map_err(Error::file("open", temporary))?;
-        copy(source.as_ref(), target.as_ref()).map_err(Error::file("copy", from))?;
+        let [source, target] = copy(fs.as_ref(), from, temporary)?;
         operate(target.as_ref(), bbolt::page_size(source.as_ref())?)
     })
 }
@@ -59,14 +53,7 @@ pub fn rebuild_freelist(from: &Path, to: &Path) -> Result<(), Error> {
     }
     let fs = disk::for_file(to);
     create_atomically(fs.as_ref(), to, &|temporary| {
-        let source = fs
-            .open(from, OpenOptions::read())
-            .map_err(Error::file("open", from))?;
-        let target = fs
-            .open(temporary, OpenOptions::create())
-            .map_err(Error::file("open", temporary))?;
-        copy(source.as_ref(), target.as_ref()).map_err(Error::file("copy", from))?;
-        drop(target);
+        copy(fs.as_ref(), from, temporary)?;
         let options = bbolt::Options {
             no_freelist_sync: false,
             ..bbolt::Options::default()

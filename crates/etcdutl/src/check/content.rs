@@ -11,9 +11,6 @@ use crate::live_keys::LiveKeys;
 use crate::restrictions::{Login, Restrictions};
 use crate::{Error, Interrupt};
 
-/// Interval, in records, at which mapped memory is released and interrupts are checked.
-const RELEASE_INTERVAL_RECORDS: u64 = 50_000;
-
 /// Summary of a database's content.
 #[derive(Debug)]
 pub(crate) struct Content {
@@ -51,11 +48,7 @@ impl Content {
             revision = at.main;
             live.record(mvcc::parse_record(value)?.key, deleted);
             records += 1;
-            if records % RELEASE_INTERVAL_RECORDS == 0 {
-                database.tx.release_memory();
-                interrupt.check()?;
-            }
-            Ok(())
+            interrupt.check()
         })?;
         let count = |bucket| {
             let mut count = 0;

@@ -4,6 +4,7 @@ mod bench;
 mod page;
 mod surgery;
 
+use core::fmt::NumBuffer;
 use std::io::Write as _;
 use std::path::Path;
 
@@ -177,6 +178,8 @@ fn pages(call: &mut Invocation) -> Result<(), Failure> {
     let database = open(&call.string_args()[0])?;
     writeln!(call.out, "ID       TYPE       ITEMS  OVRFLW")?;
     writeln!(call.out, "======== ========== ====== ======")?;
+    let mut line = Vec::new();
+    let mut digits = NumBuffer::new();
     for page in database.tx.pages().map_err(Failure::error)? {
         let kind = match page.kind {
             PageKind::Meta => "meta",
@@ -185,25 +188,37 @@ fn pages(call: &mut Invocation) -> Result<(), Failure> {
             PageKind::Freelist => "freelist",
             PageKind::Free => "free",
         };
+        line.clear();
+        push_column(&mut line, page.id.format_into(&mut digits), 8, b' ');
+        push_column(&mut line, kind, 10, b' ');
         let items = match page.kind {
-            PageKind::Free => String::new(),
-            _ => page.items.to_string(),
+            PageKind::Free => "",
+            _ => page.items.format_into(&mut digits),
         };
+        push_column(&mut line, items, 6, b' ');
         let overflow = match page.overflow {
-            0 => String::new(),
-            pages => pages.to_string(),
+            0 => "",
+            pages => pages.format_into(&mut digits),
         };
-        writeln!(
-            call.out,
-            "{:<8} {kind:<10} {items:<6} {overflow:<6}",
-            page.id
-        )?;
+        push_column(&mut line, overflow, 6, b'\n');
+        call.out.write_all(&line)?;
     }
     Ok(())
 }
 
-fn formatted(call: &Invocation, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
-    bolt::format(bytes, &call.flags.get(&FORMAT)).map_err(Failure::error)
+/// Appends `text`, padded to `width` bytes, and then `separator`.
+fn push_column(line: &mut Vec<u8>, text: &str, width: usize, separator: u8) {
+    let end = line.len() + width.max(text.len());
+    line.extend_from_slice(text.as_bytes());
+    line.resize(end, b' ');
+    line.push(separator);
+}
+
+/// Prints a key or a value as `--format` specifies.
+fn print_formatted(call: &mut Invocation, bytes: &[u8]) -> Result<(), Failure> {
+    let mut line = Vec::new();
+    bolt::push_line(&mut line, bytes, &call.flags.get(&FORMAT)).map_err(Failure::error)?;
+    Ok(call.out.write_all(&line)?)
 }
 
 fn keys(call: &mut Invocation) -> Result<(), Failure> {
@@ -220,15 +235,14 @@ fn keys(call: &mut Invocation) -> Result<(), Failure> {
     }
     let database = open(path)?;
     let bucket = bolt::bucket(&database, names).map_err(Failure::error)?;
-    let mut cursor = bucket.cursor();
-    let mut item = cursor.first().map_err(Failure::error)?;
-    while let Some((key, _)) = item {
-        let line = formatted(call, key)?;
-        call.out.write_all(&line)?;
-        writeln!(call.out)?;
-        item = cursor.next().map_err(Failure::error)?;
-    }
-    Ok(())
+    let format = call.flags.get(&FORMAT);
+    let mut line = Vec::new();
+    let printed = bucket.try_for_each(|(key, _)| {
+        line.clear();
+        bolt::push_line(&mut line, key, &format)?;
+        Ok::<_, crate::Error>(call.out.write_all(&line)?)
+    });
+    printed.map_err(Failure::error)
 }
 
 fn get(call: &mut Invocation) -> Result<(), Failure> {
@@ -263,10 +277,7 @@ fn get(call: &mut Invocation) -> Result<(), Failure> {
             "Error key not found for key: {text} hex: \"{hex}\""
         ))
     })?;
-    let line = formatted(call, value)?;
-    call.out.write_all(&line)?;
-    writeln!(call.out)?;
-    Ok(())
+    print_formatted(call, value)
 }
 
 fn dump(call: &mut Invocation) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! `dump db`: prints the records of a database.
 
 use std::io::Write;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,8 +9,9 @@ use api::authpb::{Role, User};
 use api::leasepb::Lease;
 use api::mvccpb::KeyValue;
 use backend::Bucket;
+use bbolt::Order;
 use data_dir::DataDir;
-use go_compat::{quote, quote_bytes};
+use go_compat::{push_quoted, quote, quote_bytes};
 use mvcc::Revision;
 use prost::Message as _;
 
@@ -52,19 +54,18 @@ pub fn iterate(
         .bucket(name.as_bytes())?
         .ok_or_else(|| Error::Other(format!("got nil bucket for {name}")))?;
     let kind = Bucket::from_name(name.as_bytes()).filter(|_| decode);
-    let mut cursor = bucket.cursor();
-    let mut item = cursor.last()?;
     let mut shown = 0;
-    while let Some((key, value)) = item {
-        let value = value.unwrap_or_default();
-        print_record(kind, key, value, out)?;
+    let mut line = Vec::new();
+    bucket.scan(Order::Descending, |(key, value)| {
+        format_record(&mut line, kind, key, value.unwrap_or_default())?;
+        out.write_all(&line)?;
         shown += 1;
-        if shown == limit {
-            break;
-        }
-        item = cursor.prev()?;
-    }
-    Ok(())
+        Ok(if shown == limit {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    })
 }
 
 /// Prints the key changes starting at `revision`.
@@ -74,43 +75,55 @@ pub fn scan(database: &Database, revision: i64, out: &mut dyn Write) -> Result<(
     };
     let mut cursor = bucket.cursor();
     let mut item = cursor.seek(Revision::new(revision.max(0), 0).plain_key().as_ref())?;
+    let mut line = Vec::new();
     while let Some((key, value)) = item {
-        print_record(Some(Bucket::Key), key, value.unwrap_or_default(), out)?;
+        format_record(&mut line, Some(Bucket::Key), key, value.unwrap_or_default())?;
+        out.write_all(&line)?;
         item = cursor.next()?;
     }
     Ok(())
 }
 
-fn print_record(
+/// Replaces `line` by a record. It is decoded if it has the format of `bucket`.
+fn format_record(
+    line: &mut Vec<u8>,
     bucket: Option<Bucket>,
     key: &[u8],
     value: &[u8],
-    out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let decoded = bucket.and_then(|bucket| decode(bucket, key, value));
-    let text = decoded
-        .unwrap_or_else(|| format!("key={}, value={}", quote_bytes(key), quote_bytes(value)));
-    writeln!(out, "{text}")?;
+    line.clear();
+    if bucket == Some(Bucket::Key)
+        && let Ok((revision, deleted)) = Revision::parse(key)
+        && let Ok(kv) = KeyValue::decode(value)
+    {
+        let Revision { main, sub } = revision;
+        write!(
+            line,
+            "rev={{Revision:{{Main:{main} Sub:{sub}}} tombstone:{deleted}}}, value=[key "
+        )?;
+        push_quoted(line, &kv.key);
+        line.extend_from_slice(b" | val ");
+        push_quoted(line, &kv.value);
+        write!(
+            line,
+            " | created {} | mod {} | ver {}]",
+            kv.create_revision, kv.mod_revision, kv.version
+        )?;
+    } else if let Some(text) = bucket.and_then(|bucket| decode(bucket, key, value)) {
+        line.extend_from_slice(text.as_bytes());
+    } else {
+        line.extend_from_slice(b"key=");
+        push_quoted(line, key);
+        line.extend_from_slice(b", value=");
+        push_quoted(line, value);
+    }
+    line.push(b'\n');
     Ok(())
 }
 
-/// Decodes a record for display. Returns `None` if it does not have the bucket's format.
+/// Decodes a record of a small bucket. Returns `None` if it does not have the bucket's format.
 fn decode(bucket: Bucket, key: &[u8], value: &[u8]) -> Option<String> {
     match bucket {
-        Bucket::Key => {
-            let (revision, deleted) = Revision::parse(key).ok()?;
-            let kv = KeyValue::decode(value).ok()?;
-            Some(format!(
-                "rev={{Revision:{{Main:{} Sub:{}}} tombstone:{deleted}}}, value=[key {} | val {} | created {} | mod {} | ver {}]",
-                revision.main,
-                revision.sub,
-                quote_bytes(&kv.key),
-                quote_bytes(&kv.value),
-                kv.create_revision,
-                kv.mod_revision,
-                kv.version
-            ))
-        }
         Bucket::Lease => {
             let lease = Lease::decode(value).ok()?;
             Some(format!(

@@ -49,7 +49,7 @@ impl Backup {
         let copy = DataDir::new(&self.backup_dir, self.backup_wal_dir.as_deref());
         files::must_exist(&old.root)?;
         let fs = old.file_system_to_copy(&copy);
-        let history = History::read(fs.as_ref(), &old)?;
+        let mut history = History::read_without_entries(fs.as_ref(), &old)?;
         let stage = Stage::begin(fs.as_ref(), &copy, OtherFiles::Reject)?;
         let new = stage.staged();
         let member = Member {
@@ -72,11 +72,6 @@ impl Backup {
         if let Some(snapshot) = &snapshot {
             Snapshotter::new(fs.clone(), &new.snap, Arc::new(wal::NoObserver)).save(snapshot)?;
         }
-        let entries: Vec<Entry> = history
-            .entries
-            .iter()
-            .map(|entry| self.entry(entry))
-            .collect();
         let options = wal::Options::for_tools();
         let mut log = wal::Wal::create(fs.clone(), &new.wal, &history.metadata, options)?;
         if let Some(snapshot) = snapshot {
@@ -86,7 +81,11 @@ impl Backup {
                 conf_state: Some(snapshot.metadata.conf_state),
             })?;
         }
-        log.save(Some(&history.state), &entries)?;
+        history.stream_entries(fs.as_ref(), &old, |entry| {
+            interrupt.check()?;
+            Ok(log.append(None, &[self.entry(entry)])?)
+        })?;
+        log.save(Some(&history.state), &[])?;
         log.close()?;
         interrupt.check()?;
         stage.finish()?;
@@ -115,9 +114,9 @@ impl Backup {
     }
 
     /// Returns the entry, or an empty entry at the same position if it is not to be copied.
-    fn entry(&self, entry: &Entry) -> Entry {
-        if self.keeps(entry) {
-            return entry.clone();
+    fn entry(&self, entry: Entry) -> Entry {
+        if self.keeps(&entry) {
+            return entry;
         }
         Entry {
             r#type: EntryType::Normal as i32,

@@ -27,28 +27,63 @@ pub(crate) struct History {
 impl History {
     /// Reads the history without modifying any file.
     pub fn read(fs: &dyn Fs, dirs: &DataDir) -> Result<Self, Error> {
-        let known = wal::valid_snapshots(fs, &dirs.wal)?;
-        let snapshot = newest_snapshot(fs, dirs, &known)?;
-        let start = snapshot
-            .as_ref()
-            .map_or_else(WalSnapshot::default, |snapshot| WalSnapshot {
-                index: snapshot.metadata.index,
-                term: snapshot.metadata.term,
-                conf_state: None,
-            });
-        let log = wal::read_only(fs, &dirs.wal, &start).map_err(|error| match error {
-            wal::Error::FileNotFoundForIndex(0) => Error::Other(format!(
-                "the WAL in {} does not start at the first entry, and no .snap file covers the earlier entries",
-                dirs.wal.display()
-            )),
-            other => other.into(),
-        })?;
+        let snapshot = newest_snapshot(fs, dirs)?;
+        let log = wal::read_only(fs, &dirs.wal, &start_of(snapshot.as_ref()));
+        let log = log.map_err(|error| explain(dirs, error))?;
         Ok(Self {
             metadata: log.metadata,
             snapshot,
             entries: log.entries,
             state: log.hard_state,
         })
+    }
+
+    /// Like [`History::read`], but leaves the entries, which may not fit into memory, to
+    /// [`History::stream_entries`].
+    pub fn read_without_entries(fs: &dyn Fs, dirs: &DataDir) -> Result<Self, Error> {
+        let snapshot = newest_snapshot(fs, dirs)?;
+        let state = wal::verify(fs, &dirs.wal, &start_of(snapshot.as_ref()));
+        let state = state.map_err(|error| explain(dirs, error))?;
+        Ok(Self {
+            metadata: wal::peek_metadata(fs, &dirs.wal)?.unwrap_or_default(),
+            snapshot,
+            entries: Vec::new(),
+            state,
+        })
+    }
+
+    /// Calls `visit` with the entries after the snapshot. As in the WAL, each one replaces the earlier
+    /// ones from its index on. Updates the hard state, because a running member may have added entries.
+    pub fn stream_entries(
+        &mut self,
+        fs: &dyn Fs,
+        dirs: &DataDir,
+        mut visit: impl FnMut(Entry) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let start = self.start();
+        let mut last = start.index;
+        let mut scan = Scan::from_index(fs, &dirs.wal, start.index)?;
+        loop {
+            match scan.next() {
+                Ok(Some(LogRecord::Entry(entry))) if entry.index > start.index => {
+                    if entry.index - 1 > last {
+                        return Err(Error::from(wal::Error::SliceOutOfRange {
+                            start_index: start.index,
+                            start_term: start.term,
+                            index: entry.index,
+                            term: entry.term,
+                            collected: (last - start.index) as usize,
+                        }));
+                    }
+                    last = entry.index;
+                    visit(entry)?;
+                }
+                Ok(Some(LogRecord::State(state))) => self.state = state,
+                Ok(Some(_)) => {}
+                Err(error) if !error.is_unexpected_eof() => return Err(error.into()),
+                Ok(None) | Err(_) => return Ok(()),
+            }
+        }
     }
 
     /// Returns the v2 store after the last entry. `stored` shows which learners were accepted,
@@ -104,12 +139,28 @@ pub(super) fn last_timestamp(fs: &dyn Fs, dirs: &DataDir) -> Result<Option<i64>,
     }
 }
 
+/// Returns the WAL record of `snapshot`, or that of a WAL that starts at the first entry.
+fn start_of(snapshot: Option<&Snapshot>) -> WalSnapshot {
+    snapshot.map_or_default(|snapshot| WalSnapshot {
+        index: snapshot.metadata.index,
+        term: snapshot.metadata.term,
+        conf_state: None,
+    })
+}
+
+fn explain(dirs: &DataDir, error: wal::Error) -> Error {
+    match error {
+        wal::Error::FileNotFoundForIndex(0) => Error::Other(format!(
+            "the WAL in {} does not start at the first entry, and no .snap file covers the earlier entries",
+            dirs.wal.display()
+        )),
+        other => other.into(),
+    }
+}
+
 /// Returns the newest readable `.snap` file that has a WAL record.
-fn newest_snapshot(
-    fs: &dyn Fs,
-    dirs: &DataDir,
-    known: &[WalSnapshot],
-) -> Result<Option<Snapshot>, Error> {
+fn newest_snapshot(fs: &dyn Fs, dirs: &DataDir) -> Result<Option<Snapshot>, Error> {
+    let known = wal::valid_snapshots(fs, &dirs.wal)?;
     for at in known.iter().rev().filter(|at| at.index > 0) {
         let path = dirs.snap_file(at);
         if !fs.exists(&path) {

@@ -309,6 +309,8 @@ pub(super) fn copy_database(
     let target = fs
         .open(to, disk::OpenOptions::create())
         .map_err(Error::file("open", to))?;
+    let write_behind = disk::WriteBehind::new(Arc::clone(&target));
+    let mut write_behind = write_behind.map_err(Error::file("write", to))?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     loop {
@@ -318,12 +320,13 @@ pub(super) fn copy_database(
             .copy_chunk(offset, &mut chunk)
             .map_err(Error::file("read", from))?;
         if length == 0 {
-            return Ok(());
+            return write_behind.finish().map_err(Error::file("sync", to));
         }
         target
             .write_all_at(&chunk[..length], offset)
             .map_err(Error::file("write", to))?;
         offset += length as u64;
+        write_behind.on_progress(offset);
     }
 }
 

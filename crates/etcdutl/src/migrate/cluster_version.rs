@@ -72,6 +72,9 @@ fn save_snapshot(
     let start = snapshots.last().cloned().unwrap_or_default();
     let options = wal::Options {
         applied,
+        // Of all other entries, only the index and the term are needed.
+        max_replay_bytes: 0,
+        is_always_needed: membership::is_read_at_startup,
         ..wal::Options::for_tools()
     };
     let (mut wal, log) = Wal::open(fs.clone(), &dirs.wal, &start, options)?;

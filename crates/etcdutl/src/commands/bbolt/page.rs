@@ -5,8 +5,7 @@ use std::path::Path;
 
 use cli::{Command, Failure, Flag, Invocation};
 
-use super::{FORMAT, FORMATS, must_exist};
-use crate::bolt;
+use super::{FORMAT, FORMATS, must_exist, print_formatted};
 use crate::bolt::page::Pages;
 
 const ALL: Flag<bool> = Flag::switch("all", "Show every page of the file");
@@ -108,9 +107,7 @@ fn item(call: &mut Invocation) -> Result<(), Failure> {
     let (key, value) = pages.leaf_item(page, index).map_err(Failure::error)?;
     for (part, skip) in [(key, value_only), (value, key_only)] {
         if !skip {
-            let shown = bolt::format(&part, &call.flags.get(&FORMAT)).map_err(Failure::error)?;
-            call.out.write_all(&shown)?;
-            writeln!(call.out)?;
+            print_formatted(call, &part)?;
         }
     }
     Ok(())
