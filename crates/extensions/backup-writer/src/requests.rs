@@ -22,8 +22,11 @@ const INCREMENT: &str = "increment";
 /// The body of a peer request for an immediate full copy.
 const FULL: &str = "full";
 
-/// How often a waiting request checks the writer's progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(25);
+/// The shortest and the longest pause of a request that waits for the writer's progress.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+const MAX_PAUSE: Duration = Duration::from_millis(25);
+/// Between these limits, the pause is the time that the request has waited, divided by this number.
+const WAIT_PER_PAUSE: u32 = 8;
 /// How long a stopping member waits for its last increment.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -108,6 +111,7 @@ impl BackupWriter {
         };
         // The writer's request and progress when it received this one.
         let mut asked: Option<Report> = None;
+        let began = self.member.now();
         loop {
             // Without a quorum, the writer could wait forever.
             self.member.catch_up().await?;
@@ -119,7 +123,7 @@ impl BackupWriter {
                 asked = self
                     .ask_writer(writer.member, if full { FULL } else { INCREMENT })
                     .await;
-                self.member.runtime.sleep(PROGRESS_INTERVAL).await;
+                self.pause(began).await;
                 continue;
             };
             let report = self.ask_writer(first.member, REPORT).await;
@@ -144,8 +148,16 @@ impl BackupWriter {
             if now.failures > before.failures && full {
                 return Err(failed("see the log of the member that writes"));
             }
-            self.member.runtime.sleep(PROGRESS_INTERVAL).await;
+            self.pause(began).await;
         }
+    }
+
+    /// Waits before the next check of the writer's progress. A small increment takes milliseconds,
+    /// and a full copy can take minutes.
+    async fn pause(&self, began: Duration) {
+        let waited = self.member.now().saturating_sub(began);
+        let pause = (waited / WAIT_PER_PAUSE).clamp(MIN_PAUSE, MAX_PAUSE);
+        self.member.runtime.sleep(pause).await;
     }
 
     /// Brings the comparison of the keys up to date, for an operator who has just changed them.
@@ -177,9 +189,10 @@ impl BackupWriter {
                 || shared.status.failures > failures
                 || !shared.is_writer
         };
+        let began = self.member.now();
         let wait = async {
             while !is_over() {
-                self.member.runtime.sleep(PROGRESS_INTERVAL / 5).await;
+                self.pause(began).await;
             }
         };
         self.member.runtime.timeout(CLOSING_TIMEOUT, wait).await;

@@ -132,7 +132,7 @@ impl Reader {
         let mut selection = Selection::new(moment, state.compacted().unwrap_or(0), leases);
         let mut loader = BulkLoader::new(Arc::clone(file));
         let mut write_behind = WriteBehind::new(Arc::clone(file)).map_err(failed)?;
-        self.each_piece_backwards(moment, progress, |piece, rows| {
+        self.each_piece_backwards(moment, 0, progress, |piece, rows| {
             let mut kept: Vec<(RevisionKey, &[u8])> = Vec::new();
             for row in rows {
                 if selection.keeps(piece, row)? {
@@ -169,14 +169,17 @@ impl Reader {
         })
     }
 
-    /// Calls `visit` with the rows of each piece that `moment` needs, all from newest to oldest.
+    /// Calls `visit` with the rows of each piece that `moment` needs, all from newest to oldest. Skips
+    /// the pieces that end before revision `since`.
     pub(super) fn each_piece_backwards(
         &self,
         moment: &Moment,
+        since: i64,
         progress: Progress<'_>,
         mut visit: impl FnMut(PieceRef<'_>, &[Row<'_>]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut pieces: Vec<_> = moment.key_pieces().collect();
+        pieces.retain(|piece| piece.description().last_revision >= since);
         pieces.reverse();
         let mut oldest = None;
         self.each_piece(&pieces, progress, |piece, raw| {

@@ -1,6 +1,6 @@
 //! Searches: the changes of a key, and the differences between two moments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use api::mvccpb::KeyValue;
@@ -94,8 +94,9 @@ impl Reader {
     }
 
     /// Returns the keys with this prefix whose value differs between two moments, in key order.
-    /// Memory grows with the number of keys that have the prefix and, `with_values`, with the
-    /// earlier values of those that differ.
+    /// Memory grows with the keys that were written between the moments and, `with_values`, with
+    /// their earlier values. If the moments have different full copies, it grows with all keys that
+    /// have the prefix.
     pub fn differences(
         &self,
         from: &Moment,
@@ -104,12 +105,22 @@ impl Reader {
         with_values: bool,
         progress: Progress<'_>,
     ) -> Result<Vec<Difference>, Error> {
+        let written = self.keys_written_between(from, to, prefix, progress)?;
+        let may_differ = |key: &[u8]| match &written {
+            Some(keys) => keys.contains(key),
+            None => key.starts_with(prefix),
+        };
+        // The later moment has the last records of the written keys after the earlier one.
+        let since = |moment: &Moment, other: &Moment| match written {
+            Some(_) if other.revision < moment.revision => other.revision + 1,
+            _ => 0,
+        };
         let mut after = BTreeMap::new();
-        self.each_live_key(to, prefix, progress, |kv| {
+        self.each_selected_key(to, since(to, from), &may_differ, progress, |kv| {
             after.insert(kv.key.to_vec(), (kv.mod_revision, Digest::of(&[&kv.value])));
         })?;
         let mut differences = Vec::new();
-        self.each_live_key(from, prefix, progress, |mut kv| {
+        self.each_selected_key(from, since(from, to), &may_differ, progress, |mut kv| {
             let later = after.remove(&kv.key[..]);
             if later.is_none_or(|(_, value)| value != Digest::of(&[&kv.value])) {
                 if !with_values {
@@ -135,22 +146,67 @@ impl Reader {
         Ok(differences)
     }
 
+    /// Returns the keys with this prefix that were written between two moments. Returns `None` unless
+    /// the later moment only adds increments to the other, because a full copy lacks compacted changes.
+    fn keys_written_between(
+        &self,
+        one: &Moment,
+        other: &Moment,
+        prefix: &[u8],
+        progress: Progress<'_>,
+    ) -> Result<Option<HashSet<Box<[u8]>>>, Error> {
+        let mut moments = [one, other];
+        moments.sort_by_key(|moment| (moment.revision, moment.manifests.len()));
+        let [earlier, later] = moments;
+        if !later.manifests.starts_with(&earlier.manifests) {
+            return Ok(None);
+        }
+        let between = earlier.revision.saturating_add(1)..=later.revision;
+        let mut keys = HashSet::new();
+        self.each_piece_backwards(later, *between.start(), progress, |piece, rows| {
+            for row in rows
+                .iter()
+                .filter(|row| between.contains(&row.revision.main))
+            {
+                let key = piece.parse(row)?.key;
+                if key.starts_with(prefix) {
+                    keys.insert(key.into());
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Some(keys))
+    }
+
     /// Calls `visit` with each pair that exists at `moment` and has this prefix, in no order.
     pub fn each_live_key(
         &self,
         moment: &Moment,
         prefix: &[u8],
         progress: Progress<'_>,
+        visit: impl FnMut(KeyValue),
+    ) -> Result<(), Error> {
+        self.each_selected_key(moment, 0, &|key| key.starts_with(prefix), progress, visit)
+    }
+
+    /// Like [`Reader::each_live_key`], for selected keys that were last written at revision `since` or
+    /// later.
+    fn each_selected_key(
+        &self,
+        moment: &Moment,
+        since: i64,
+        is_selected: &dyn Fn(&[u8]) -> bool,
+        progress: Progress<'_>,
         mut visit: impl FnMut(KeyValue),
     ) -> Result<(), Error> {
         let mut newest = Newest::new(usize::MAX);
-        self.each_piece_backwards(moment, progress, |piece, rows: &[Row<'_>]| {
+        self.each_piece_backwards(moment, since, progress, |piece, rows: &[Row<'_>]| {
             for row in rows
                 .iter()
                 .filter(|row| row.revision.main <= moment.revision)
             {
                 let record = piece.parse(row)?;
-                let is_wanted = !record.key.is_empty() && record.key.starts_with(prefix);
+                let is_wanted = !record.key.is_empty() && is_selected(record.key);
                 if is_wanted && newest.rank(&record) == Rank::Newest && !row.is_tombstone {
                     visit(piece.decode(row)?);
                 }

@@ -1,5 +1,6 @@
 //! A store in a directory, for `file://` URLs.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,6 +26,9 @@ const RESERVED_BYTES: u64 = 256 << 20;
 const RESERVED_INODES: (u64, u64) = (64, 1024);
 /// The format nests no deeper, and the limit ends a cycle of links.
 const MAX_DEPTH: usize = 3;
+/// Number of directories whose last object is remembered. A full copy and the increments each write
+/// to two.
+const MAX_REMEMBERED_DIRS: usize = 4;
 
 /// A directory that holds each object as a file.
 #[derive(Debug)]
@@ -36,6 +40,8 @@ pub struct Directory {
     /// The separate WAL directory of that member.
     wal_dir: Option<PathBuf>,
     volume: Mutex<Volume>,
+    /// The last stored object of each recently used directory, newest first.
+    last_stored: Mutex<VecDeque<PathBuf>>,
     /// Counts the files that were listed or deleted, and the data that was written.
     activity: AtomicU64,
 }
@@ -105,6 +111,7 @@ impl Directory {
             data_dir: data_dir.map(Path::to_path_buf),
             wal_dir: None,
             volume: Mutex::default(),
+            last_stored: Mutex::default(),
             activity: AtomicU64::new(0),
         }
     }
@@ -220,6 +227,27 @@ impl Directory {
         file.sync_all()
     }
 
+    /// Makes the name of the new object at `path` durable.
+    fn sync_name(&self, path: PathBuf) -> Result<(), Error> {
+        let dir = disk::parent(&path);
+        let earlier = {
+            let mut last_stored = self.last_stored.lock();
+            let at = last_stored.iter().position(|it| it.parent() == Some(&dir));
+            at.and_then(|at| last_stored.remove(at))
+        };
+        // A writer that was killed may have created the ancestors without syncing them. But while an
+        // earlier object exists, the directory is still the one whose ancestors were synced for it.
+        let is_anchored = earlier.is_some_and(|it| it != path && self.fs.exists(&it));
+        let top = if is_anchored { &dir } else { &self.root };
+        for dir in dir.ancestors().take_while(|dir| dir.starts_with(top)) {
+            disk::sync_dir_if_supported(self.fs.as_ref(), dir).map_err(failed("sync", dir))?;
+        }
+        let mut last_stored = self.last_stored.lock();
+        last_stored.truncate(MAX_REMEMBERED_DIRS - 1);
+        last_stored.push_front(path);
+        Ok(())
+    }
+
     fn walk(
         &self,
         dir: &str,
@@ -273,14 +301,7 @@ impl Store for Directory {
             let _ = self.fs.remove_file(&temporary);
             return Err(failed("write", &path)(error));
         }
-        // A writer that was killed may have created the ancestors without syncing them.
-        for dir in dir
-            .ancestors()
-            .take_while(|dir| dir.starts_with(&self.root))
-        {
-            disk::sync_dir_if_supported(self.fs.as_ref(), dir).map_err(failed("sync", dir))?;
-        }
-        Ok(())
+        self.sync_name(path)
     }
 
     fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, Error> {

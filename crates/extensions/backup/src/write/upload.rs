@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::thread;
 
 use backend::View;
 use bytes::Bytes;
@@ -15,6 +16,9 @@ use crate::{Error, Kind, Manifest, Name, Recipients, Time};
 
 /// A full copy releases the database's mapped pages after this many pieces.
 const PIECES_PER_RELEASE: usize = 16;
+/// While an object of at least this many bytes is stored, a full copy compresses its next piece. A
+/// smaller one is not worth a thread.
+const MIN_OVERLAPPED_BYTES: usize = 64 << 10;
 
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,9 +56,28 @@ struct Batch {
     first_revision: i64,
     last: Revision,
     last_time: Time,
-    /// The record at which the piece was full.
-    stopped_at: Option<Revision>,
+    /// The position from which the next piece reads.
+    next: Revision,
     is_contiguous: bool,
+    /// Whether the index has all the records.
+    is_indexed: bool,
+}
+
+impl Batch {
+    /// Returns the piece and its object, unless there are no records.
+    fn seal(&self, recipients: &Recipients) -> Result<Option<(Piece, Bytes)>, Error> {
+        if self.raw.is_empty() {
+            return Ok(None);
+        }
+        let (piece, content) = piece::seal(Content::Keys, &self.raw, recipients)?;
+        let piece = Piece {
+            first_revision: self.first_revision,
+            last_revision: self.last.main,
+            last_time: self.last_time,
+            ..piece
+        };
+        Ok(Some((piece, content)))
+    }
 }
 
 impl Upload {
@@ -100,8 +123,10 @@ impl Upload {
             return Ok(Step::Stored(0));
         };
         let bytes = content.len() as u64;
-        parts.store.put(&object, content)?;
-        self.pending = None;
+        match self.read_ahead(parts, content.len()) {
+            Some(batch) => self.put_while_sealing(parts, &object, content, &batch)?,
+            None => self.put(parts, &object, content)?,
+        }
         if self.manifest.kind != Kind::Full {
             parts.journal.progressed();
         }
@@ -109,6 +134,48 @@ impl Upload {
             parts.journal.uploaded(self.next.main - 1);
         }
         Ok(name.map_or(Step::Stored(bytes), Step::Published))
+    }
+
+    fn put(&mut self, parts: &WriterParts, object: &str, content: Bytes) -> Result<(), Error> {
+        parts.store.put(object, content)?;
+        self.pending = None;
+        Ok(())
+    }
+
+    /// Returns the next records of a full copy whose pending object has `pending_bytes`. After a
+    /// failure, the next step reads them again, and reports it.
+    fn read_ahead(&self, parts: &WriterParts, pending_bytes: usize) -> Option<Batch> {
+        let until = self.manifest.end.revision;
+        let is_next = self.state.is_empty() && self.next.main <= until;
+        let is_copy = self.manifest.kind != Kind::Increment;
+        if !is_next || !is_copy || pending_bytes < MIN_OVERLAPPED_BYTES {
+            return None;
+        }
+        self.read(parts, &parts.journal.copy()?, until).ok()
+    }
+
+    /// Stores the pending object, and meanwhile makes the next one from `batch`. If either fails, the
+    /// batch is dropped.
+    fn put_while_sealing(
+        &mut self,
+        parts: &WriterParts,
+        object: &str,
+        content: Bytes,
+        batch: &Batch,
+    ) -> Result<(), Error> {
+        let recipients = Arc::clone(&self.recipients);
+        thread::scope(|scope| {
+            // It inherits this thread's low priority.
+            let sealing = thread::Builder::new().name("backup".to_owned());
+            let sealing = sealing.spawn_scoped(scope, || batch.seal(&recipients));
+            self.put(parts, object, content)?;
+            if let Ok(sealing) = sealing
+                && let Ok(Ok(sealed)) = sealing.join()
+            {
+                self.advance(batch, sealed);
+            }
+            Ok(())
+        })
     }
 
     /// Builds the next object, if there is one. Returns `false` if its records are lost.
@@ -167,44 +234,39 @@ impl Upload {
         view: &View,
         until: i64,
     ) -> Result<bool, Error> {
-        let (batch, is_indexed) = self.read(parts, view, until)?;
+        let batch = self.read(parts, view, until)?;
         if self.manifest.kind == Kind::Increment {
-            let is_cut_short = batch.stopped_at.is_none() && batch.last.main != until;
+            let is_cut_short = batch.next.main > until && batch.last.main != until;
             if !batch.is_contiguous || is_cut_short {
                 return Ok(false);
             }
-        } else {
-            self.is_doubtful |= !is_indexed;
-            if (self.manifest.pieces.len() + 1).is_multiple_of(PIECES_PER_RELEASE) {
-                view.release_memory();
-            }
         }
-        if !batch.raw.is_empty() {
-            let (piece, content) = piece::seal(Content::Keys, &batch.raw, &self.recipients)?;
-            let piece = Piece {
-                first_revision: batch.first_revision,
-                last_revision: batch.last.main,
-                last_time: batch.last_time,
-                ..piece
-            };
-            self.add(piece, content);
-        }
-        self.last = batch.last;
-        self.next = batch.stopped_at.unwrap_or(Revision::new(until + 1, 0));
+        let sealed = batch.seal(&self.recipients)?;
+        self.advance(&batch, sealed);
         Ok(true)
     }
 
-    /// Encodes the next records up to revision `until`. Also returns whether the index has them
-    /// all.
-    fn read(&self, parts: &WriterParts, view: &View, until: i64) -> Result<(Batch, bool), Error> {
+    /// Moves past the records of `batch`, and makes their piece the pending object.
+    fn advance(&mut self, batch: &Batch, sealed: Option<(Piece, Bytes)>) {
+        if let Some((piece, content)) = sealed {
+            self.add(piece, content);
+        }
+        self.is_doubtful |= self.manifest.kind != Kind::Increment && !batch.is_indexed;
+        self.last = batch.last;
+        self.next = batch.next;
+    }
+
+    /// Encodes the next records up to revision `until`.
+    fn read(&self, parts: &WriterParts, view: &View, until: i64) -> Result<Batch, Error> {
         let limit = parts.settings.piece_bytes;
         let mut batch = Batch {
             raw: Vec::with_capacity(limit + limit / 8),
             first_revision: 0,
             last: self.last,
             last_time: Time::EPOCH,
-            stopped_at: None,
+            next: Revision::new(until + 1, 0),
             is_contiguous: true,
+            is_indexed: false,
         };
         let is_indexed = parts.source.verifier().export(
             view,
@@ -214,7 +276,7 @@ impl Upload {
                     return ControlFlow::Break(());
                 }
                 if batch.raw.len() >= limit {
-                    batch.stopped_at = Some(revision);
+                    batch.next = revision;
                     return ControlFlow::Break(());
                 }
                 if batch.raw.is_empty() {
@@ -238,7 +300,14 @@ impl Upload {
                 ControlFlow::Continue(())
             },
         )?;
-        Ok((batch, is_indexed))
+        let is_due = (self.manifest.pieces.len() + 1).is_multiple_of(PIECES_PER_RELEASE);
+        if is_due && self.manifest.kind != Kind::Increment {
+            view.release_memory();
+        }
+        Ok(Batch {
+            is_indexed,
+            ..batch
+        })
     }
 
     /// Returns the time of a revision. A full copy has no times.

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod clocks;
+mod differences;
 mod histories;
 mod long_histories;
 mod restores;

@@ -59,6 +59,34 @@ fn every_revision_and_every_time_is_restored_byte_for_byte() {
     }
 }
 
+/// With pieces of this size, the next one is compressed while one is stored.
+#[test]
+fn a_copy_with_large_pieces_continues_after_each_failed_put() {
+    let settings = Settings {
+        piece_bytes: 200_000,
+        ..settings()
+    };
+    let memory = Arc::new(Memory::default());
+    let mut rig = Rig::new("a", memory.clone(), settings);
+    let mut rng = Rng::new(0);
+    for number in 0..12 {
+        let value = go_compat::hex_bytes(&rng.bytes(50_000));
+        rig.put(&format!("{number}"), &value, 0);
+    }
+    rig.begin(false).unwrap();
+    while memory.objects().keys().all(|it| !it.contains("manifests")) {
+        memory.set_fault(Fault::Unreachable);
+        // A step of upkeep succeeds without the store.
+        let _ = rig.writer.step();
+        memory.set_fault(Fault::None);
+        rig.writer.step().unwrap();
+        rig.writer.step().unwrap();
+    }
+    let verified = rig.reader().verify(&rig.history(), &|_| Ok(())).unwrap();
+    assert_eq!((verified.pieces, verified.problems.len()), (7, 0));
+    assert_eq!(&rig.restore(Target::Latest).unwrap().1, rig.latest());
+}
+
 #[test]
 fn a_large_database_gets_several_levels_of_branches() {
     let settings = Settings {

@@ -7,7 +7,7 @@ use backup::read::{Leases, Reader};
 use backup::store::{Directory, Location, Store as _};
 use backup::write::Settings;
 use backup::{History, Identities, Target};
-use disk::testing::RecordingFs;
+use disk::testing::{OpKind, RecordingFs};
 use disk::{Fs, RealFs};
 
 use crate::rig::{Rig, SECOND, restore, settings};
@@ -57,6 +57,23 @@ fn a_power_failure_at_any_point_keeps_what_was_saved() {
         assert!(moment.revision >= *promised, "{point}");
         assert_eq!(&content, rig.last_at(moment.revision));
     }
+}
+
+#[test]
+fn ancestors_are_synced_only_while_they_may_be_new() {
+    let root = tempfile::tempdir().unwrap();
+    let fs = RecordingFs::new(root.path()).unwrap();
+    let store = Directory::new(Arc::new(fs.clone()), root.path(), None);
+    let synced_dirs = |name: &str| {
+        let before = fs.op_count();
+        store.put(name, "x".into()).unwrap();
+        let syncs = (before..fs.op_count()).filter(|op| fs.op_kind(*op) == Some(OpKind::SyncDir));
+        syncs.count()
+    };
+    assert_eq!(["a/b/1", "a/c/1", "a/b/2"].map(synced_dirs), [3, 3, 1]);
+    // Another writer may have removed the directory, and created it again.
+    fs.remove_file(&root.path().join("a/c/1")).unwrap();
+    assert_eq!(["a/c/2", "a/c/3"].map(synced_dirs), [3, 1]);
 }
 
 #[test]
