@@ -32,6 +32,30 @@ pub(crate) fn get(tx: &bbolt::ReadTx, bucket: Bucket, key: &[u8]) -> Result<Opti
     Ok(value.map(Bytes::copy_from_slice))
 }
 
+/// Visits the values that `tx` has of some keys, each with the number that comes with its key.
+pub(crate) fn each_of<'t>(
+    tx: &'t bbolt::ReadTx,
+    bucket: Bucket,
+    mut numbered: Vec<(&[u8], usize)>,
+    mut visit: impl FnMut(usize, &'t [u8]),
+) -> Result<(), Error> {
+    if numbered.is_empty() {
+        return Ok(());
+    }
+    let Some(stored) = tx.bucket(bucket.name().as_bytes())? else {
+        return Ok(());
+    };
+    // The stable sort merges runs, and keys often come in ascending or descending ones.
+    numbered.sort_by_key(|(key, _)| *key);
+    let keys: Vec<_> = numbered.iter().map(|(key, _)| *key).collect();
+    for ((_, number), value) in numbered.iter().zip(stored.get_many(&keys)?) {
+        if let Some(value) = value {
+            visit(*number, value);
+        }
+    }
+    Ok(())
+}
+
 /// A key and its value.
 pub(crate) type Pair<'t> = (&'t [u8], &'t [u8]);
 

@@ -22,12 +22,16 @@ pub(crate) struct Frozen {
 
 impl Frozen {
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        for batch in self.batches.iter().rev() {
-            if let Some(change) = batch.layer.get(bucket, key) {
-                return Ok(change.clone());
-            }
+        match self.change(bucket, key) {
+            Some(change) => Ok(change.clone()),
+            None => crate::file::get(&self.base, bucket, key),
         }
-        crate::file::get(&self.base, bucket, key)
+    }
+
+    /// Returns the latest change of a key in the batches.
+    fn change(&self, bucket: Bucket, key: &[u8]) -> Option<&Change> {
+        let mut batches = self.batches.iter().rev();
+        batches.find_map(|batch| batch.layer.get(bucket, key))
     }
 
     /// Returns the values of keys, each of which comes with its newer change if it has one.
@@ -36,18 +40,30 @@ impl Frozen {
         bucket: Bucket,
         keys: impl Iterator<Item = (&'k [u8], Option<Change>)>,
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        let stored = self.base.bucket(bucket.name().as_bytes())?;
-        let mut lookup = stored.map(bbolt::Bucket::lookups);
-        let get = |(key, newer): (&[u8], Option<Change>)| {
-            let mut batches = self.batches.iter().rev();
-            let sealed = || batches.find_map(|batch| batch.layer.get(bucket, key).cloned());
-            Ok(match (newer.or_else(sealed), &mut lookup) {
-                (Some(change), _) => change,
-                (None, Some(lookup)) => lookup(key)?.map(Bytes::copy_from_slice),
-                (None, None) => None,
-            })
-        };
-        keys.map(get).collect()
+        let changes =
+            keys.map(|(key, newer)| (key, newer.or_else(|| self.change(bucket, key).cloned())));
+        self.complete(bucket, changes, Bytes::copy_from_slice)
+    }
+
+    /// Returns for each key its uncommitted change if it has one, and otherwise its value in the file.
+    fn complete<'f, 'k, V>(
+        &'f self,
+        bucket: Bucket,
+        changes: impl Iterator<Item = (&'k [u8], Option<Option<V>>)>,
+        convert: impl Fn(&'f [u8]) -> V,
+    ) -> Result<Vec<Option<V>>, Error> {
+        let mut values = Vec::with_capacity(changes.size_hint().0);
+        let mut unchanged = Vec::with_capacity(values.capacity());
+        for (key, change) in changes {
+            if change.is_none() {
+                unchanged.push((key, values.len()));
+            }
+            values.push(change.flatten());
+        }
+        crate::file::each_of(&self.base, bucket, unchanged, |i, value| {
+            values[i] = Some(convert(value));
+        })?;
+        Ok(values)
     }
 }
 
@@ -104,17 +120,13 @@ impl View {
 
     /// Returns the value of a key.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        match self
-            .current
-            .as_ref()
-            .and_then(|layer| layer.get(bucket, key))
-        {
+        match self.change(bucket, key) {
             Some(change) => Ok(change.clone()),
-            None => self.frozen.get(bucket, key),
+            None => crate::file::get(&self.frozen.base, bucket, key),
         }
     }
 
-    /// Like [`View::get`] for each key, but faster if they are neighbours.
+    /// Like [`View::get`] for each key, but faster.
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         bucket: Bucket,
@@ -147,12 +159,28 @@ impl View {
 
     /// Like [`View::get`], but does not copy the value.
     pub fn borrow(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
-        let sealed = self.frozen.batches.iter().rev().map(|batch| &batch.layer);
-        let mut layers = self.current.as_deref().into_iter().chain(sealed);
-        match layers.find_map(|layer| layer.get(bucket, key)) {
+        match self.change(bucket, key) {
             Some(change) => Ok(change.as_deref()),
             None => crate::file::borrow(&self.frozen.base, bucket, key),
         }
+    }
+
+    /// Like [`View::borrow`] for each key, but faster if the page cache has them all.
+    pub fn borrow_many<K: AsRef<[u8]>>(
+        &self,
+        bucket: Bucket,
+        keys: &[K],
+    ) -> Result<Vec<Option<&[u8]>>, Error> {
+        let keys = || keys.iter().map(K::as_ref);
+        let changes = keys().map(|key| (key, self.change(bucket, key).map(Option::as_deref)));
+        disk::if_cached(|| self.frozen.complete(bucket, changes, |value| value))
+            .unwrap_or_else(|| keys().map(|key| self.borrow(bucket, key)).collect())
+    }
+
+    /// Returns the latest uncommitted change of a key.
+    fn change(&self, bucket: Bucket, key: &[u8]) -> Option<&Change> {
+        let newer = self.current.as_ref().and_then(|it| it.get(bucket, key));
+        newer.or_else(|| self.frozen.change(bucket, key))
     }
 
     /// Calls `visit` for each key in `[start, end)` in key order, until it returns `Break`. An

@@ -5,6 +5,7 @@ use crate::cursor::Cursor;
 use crate::error::{Error, corrupt};
 use crate::format::{BUCKET_HEADER_LEN, BucketHeader, ELEMENT_BUCKET, MAX_DEPTH};
 use crate::leaves::Leaves;
+use crate::multi_get;
 use crate::page::{Element, Page};
 use crate::space::{NodeRef, ReadAhead, Space, View};
 
@@ -67,10 +68,18 @@ impl<'a> Bucket<'a> {
         &self,
         key: &[u8],
     ) -> Result<Option<Element<'a>>, Error> {
-        let leaf = self.leaf(key, ReadAhead::Off)?;
+        self.element_with_value(key, ReadAhead::Off)
+    }
+
+    fn element_with_value(
+        &self,
+        key: &[u8],
+        read_ahead: ReadAhead,
+    ) -> Result<Option<Element<'a>>, Error> {
+        let leaf = self.leaf(key, read_ahead)?;
         let element = element_in(&leaf, key)?;
         self.space
-            .announce_element(&leaf, element.as_ref(), ReadAhead::Off)?;
+            .announce_element(&leaf, element.as_ref(), read_ahead)?;
         Ok(element)
     }
 
@@ -92,24 +101,14 @@ impl<'a> Bucket<'a> {
 
     /// Returns the value of `key`, or `None` if the key is missing or names a nested bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&'a [u8]>, Error> {
-        self.lookups()(key)
+        let element = self.element_with_value(key, ReadAhead::On)?;
+        let element = element.filter(|it| it.flags & ELEMENT_BUCKET == 0);
+        Ok(element.map(|it| it.value))
     }
 
-    /// Returns a function like [`Bucket::get`] that is faster for a key in the leaf of the previous one.
-    pub fn lookups(self) -> impl FnMut(&[u8]) -> Result<Option<&'a [u8]>, Error> {
-        let mut last = None;
-        move |key| {
-            let leaf = match last.take() {
-                Some(leaf) if spans(&leaf, key)? => leaf,
-                _ => self.leaf(key, ReadAhead::On)?,
-            };
-            let element = element_in(last.insert(leaf), key)?;
-            self.space
-                .announce_element(&leaf, element.as_ref(), ReadAhead::On)?;
-            Ok(element
-                .filter(|e| e.flags & ELEMENT_BUCKET == 0)
-                .map(|e| e.value))
-        }
+    /// Like [`Bucket::get`] for each of the ascending `keys`, but faster.
+    pub fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<&'a [u8]>>, Error> {
+        multi_get::get_many(self, keys)
     }
 
     /// Returns the nested bucket `name`.
@@ -200,11 +199,6 @@ impl<'a> Bucket<'a> {
 fn element_in<'a>(leaf: &View<'a>, key: &[u8]) -> Result<Option<Element<'a>>, Error> {
     let (index, exact) = leaf.search(key)?;
     exact.then(|| leaf.element(index)).transpose()
-}
-
-/// Returns whether `key` lies between the first and the last key of a leaf.
-fn spans(leaf: &View<'_>, key: &[u8]) -> Result<bool, Error> {
-    Ok(leaf.count() > 0 && leaf.key(0)? <= key && key <= leaf.key(leaf.count() - 1)?)
 }
 
 /// Iterator over bucket names in ascending order. Stops after the first error.

@@ -13,6 +13,24 @@ fn options() -> Options {
 }
 
 fn walk(bucket: &Bucket<'_>, depth: usize, budget: &mut u32) -> Result<(), Error> {
+    let mut scanned = 0;
+    let scan = bucket.try_for_each(|_| {
+        scanned += 1;
+        *budget = budget.saturating_sub(1);
+        if *budget == 0 {
+            Err(Error::Closed)
+        } else {
+            Ok(())
+        }
+    });
+    // A scan finds the same corruption as a cursor.
+    if *budget > 0 {
+        let text = |error: Error| error.to_string();
+        assert_eq!(
+            scan.map(|()| scanned).map_err(text),
+            bucket.key_count().map_err(text)
+        );
+    }
     let mut cursor = bucket.cursor();
     let mut item = cursor.first()?;
     while let Some((key, value)) = item {
@@ -20,6 +38,7 @@ fn walk(bucket: &Bucket<'_>, depth: usize, budget: &mut u32) -> Result<(), Error
         if *budget == 0 {
             return Ok(());
         }
+        let _ = bucket.get_many(&[b"", key, &[key, b"~"].concat()]);
         let _ = bucket.get(key)?;
         let _ = bucket.cursor().seek(key)?;
         if value.is_none()

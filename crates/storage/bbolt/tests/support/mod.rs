@@ -113,6 +113,14 @@ pub fn compare_lookups(bucket: &Bucket<'_>, model: &Model, probes: &[Vec<u8>]) {
             .map(|(key, _)| key.clone());
         assert_eq!(found, next);
     }
+    let all = model.items.keys().chain(probes);
+    let mut keys: Vec<_> = all.map(Vec::as_slice).collect();
+    keys.sort_unstable();
+    for step in [1, 7] {
+        let some: Vec<_> = keys.iter().copied().step_by(step).collect();
+        let expected: Vec<_> = some.iter().map(|key| bucket.get(key).unwrap()).collect();
+        assert_eq!(bucket.get_many(&some).unwrap(), expected);
+    }
 }
 
 pub fn assert_valid(tx: &ReadTx) {
