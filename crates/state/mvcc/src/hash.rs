@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use backend::Crc32c;
 use primitives::Mutex;
 
 use crate::hash_scan::{HashScan, Step};
@@ -77,7 +78,7 @@ impl RecentHashes {
 
 /// Hashes the records of the `key` bucket, which must be added in order.
 pub(crate) struct Hasher {
-    crc: u32,
+    crc: Crc32c,
     compacted: i64,
     until: i64,
     keeps_any: bool,
@@ -88,8 +89,10 @@ impl Hasher {
     /// included only if a compaction at `until` keeps it, or keeps no record at all. A tombstone
     /// exactly at `compacted` is never included.
     pub fn new(compacted: i64, until: i64, keeps_any: bool) -> Self {
+        let mut crc = Crc32c::default();
+        crc.append(SEED);
         Self {
-            crc: crc32c::crc32c(SEED),
+            crc,
             compacted,
             until,
             keeps_any,
@@ -105,17 +108,19 @@ impl Hasher {
 
     /// Adds a stored record.
     pub fn append(&mut self, key: &[u8], value: &[u8]) {
-        self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, key), value);
+        self.crc.append(key);
+        self.crc.append(value);
     }
 
     /// Like [`Hasher::append`], for a value of which the index has the checksum and the length.
     pub fn append_indexed(&mut self, key: &[u8], value: Stamp) {
-        let with_key = crc32c::crc32c_append(self.crc, key);
-        self.crc = crc::concatenate(with_key, value.checksum, value.size() as u32);
+        self.crc.append(key);
+        self.crc
+            .update(|with_key| crc::concatenate(with_key, value.checksum, value.size() as u32));
     }
 
     pub fn finish(&self) -> u32 {
-        self.crc
+        self.crc.value()
     }
 }
 

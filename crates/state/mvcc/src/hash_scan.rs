@@ -5,6 +5,7 @@
 //! later compaction would delete one of those, and as in etcd, that compaction waits for the scan. An
 //! earlier one waits only for the present view, before each of its commits.
 
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use backend::{Bucket, View};
@@ -138,7 +139,8 @@ fn kept_revisions(
             }
         })?;
     }
-    revisions.sort_unstable_by(|a, b| b.cmp(a));
+    // Comparing one number needs no branch, unlike comparing two fields.
+    revisions.sort_unstable_by_key(|it| Reverse(i128::from(it.main) << 64 | i128::from(it.sub)));
     Ok((revisions, keeps_any))
 }
 

@@ -1,7 +1,7 @@
 //! Hash of a whole database.
 
 use crate::position::{CONSISTENT_INDEX, STORAGE_VERSION, TERM};
-use crate::{Bucket, Error};
+use crate::{Bucket, Crc32c, Error};
 
 /// Returns the CRC-32C over each bucket's name, keys and values, in order.
 ///
@@ -9,25 +9,23 @@ use crate::{Bucket, Error};
 /// the Maintenance service. Without it, excludes nothing, like `etcdutl snapshot status`.
 pub fn hash_database(tx: &bbolt::ReadTx, skip_local: bool) -> Result<u32, Error> {
     let tx = tx.with_checked_reads();
-    let mut crc = 0;
+    let mut crc = Crc32c::default();
     for name in tx.buckets() {
         let name = name?;
-        crc = crc32c::crc32c_append(crc, name);
+        crc.append(name);
         let Some(bucket) = tx.bucket(name)? else {
             continue;
         };
         let skips = skip_local && name == Bucket::Meta.name().as_bytes();
-        let mut cursor = bucket.cursor();
-        let mut item = cursor.first()?;
-        while let Some((key, value)) = item {
+        bucket.try_for_each(|(key, value)| {
             if !(skips && is_local(key)) {
-                crc = crc32c::crc32c_append(crc, key);
-                crc = crc32c::crc32c_append(crc, value.unwrap_or_default());
+                crc.append(key);
+                crc.append(value.unwrap_or_default());
             }
-            item = cursor.next()?;
-        }
+            Ok::<_, Error>(())
+        })?;
     }
-    Ok(crc)
+    Ok(crc.value())
 }
 
 fn is_local(key: &[u8]) -> bool {
