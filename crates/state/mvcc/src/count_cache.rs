@@ -65,7 +65,7 @@ impl CountCache {
     /// while revision `at` was readable.
     pub fn count(&self, index: &Tree, epoch: u64, span: Span<'_>, at: i64) -> Count {
         let key_bytes = span.start.len() + span.end.map_or(0, <[u8]>::len);
-        if !index.changed_after(at) || span.is_empty() || key_bytes > MAX_KEY_BYTES {
+        if !index.resized_after(at) || span.is_empty() || key_bytes > MAX_KEY_BYTES {
             return index.count(span, at);
         }
         let previous = self.previous_page(epoch, span, at);

@@ -58,7 +58,10 @@ impl Leaves {
 pub(super) fn inside<'t>(leaf: &'t Leaf, span: Span<'_>) -> &'t [Entry] {
     let position = |key: &[u8]| leaf.search(key).unwrap_or_else(|i| i);
     let end = span.end.map_or(leaf.len(), position);
-    leaf.items()
-        .get(position(span.start)..end)
-        .unwrap_or_default()
+    let start = if span.start.is_empty() {
+        0
+    } else {
+        position(span.start)
+    };
+    leaf.items().get(start..end).unwrap_or_default()
 }

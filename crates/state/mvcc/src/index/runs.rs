@@ -81,6 +81,7 @@ fn change_run(
     }
     child.usage += effect.usage;
     child.newest = child.newest.max(effect.newest);
+    child.resized = child.resized.max(effect.newest);
     effect
 }
 

@@ -189,6 +189,24 @@ fn keys_in_order_fill_the_leaves() {
 }
 
 #[test]
+fn a_count_at_a_past_revision_skips_the_leaves_that_were_only_updated() {
+    let keys = (0..10_000_u32).map(u32::to_be_bytes);
+    let mut tree = Tree::from_sorted(keys.clone().map(|key| Entry::new(&key, stamp(1))));
+    let mut model = Model::new();
+    for key in keys.step_by(10) {
+        apply(&mut tree, &mut model, &key, 2, true);
+    }
+    apply(&mut tree, &mut model, &5000_u32.to_be_bytes(), 3, false);
+    apply(&mut tree, &mut model, b"new", 4, true);
+    let all = Span {
+        start: b"",
+        end: None,
+    };
+    let count = tree.count(all, 1);
+    assert_eq!((count.keys, count.leaves), (10_000, 2));
+}
+
+#[test]
 fn an_emptied_tree_can_be_filled_again() {
     let mut tree = Tree::default();
     let mut model = Model::new();

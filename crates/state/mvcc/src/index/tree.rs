@@ -46,6 +46,9 @@ pub(super) struct Child {
     pub usage: Usage,
     /// An upper bound on the revisions in the subtree. It may be too high after keys were removed.
     pub newest: i64,
+    /// An upper bound on the revisions that have created or deleted a key in the subtree. From there
+    /// on, it has had the same live keys.
+    pub resized: i64,
     pub node: Node,
 }
 
@@ -91,6 +94,7 @@ impl Node {
             low,
             usage,
             newest,
+            resized: newest,
             node: self,
         }
     }
@@ -208,9 +212,9 @@ impl Tree {
         }
     }
 
-    /// Returns whether any key may have changed after revision `at`.
-    pub fn changed_after(&self, at: i64) -> bool {
-        self.root.newest > at
+    /// Returns whether any key may have been created or deleted after revision `at`.
+    pub fn resized_after(&self, at: i64) -> bool {
+        self.root.resized > at
     }
 
     /// Returns the first `max` leaves that overlap a span.
@@ -278,7 +282,7 @@ impl Tree {
     pub fn count(&self, span: Span<'_>, at: i64) -> Count {
         let mut count = Count::default();
         if !span.is_empty() {
-            count.add(&self.root, None, span, at);
+            count.add(&self.root, span, at);
         }
         count
     }
@@ -287,6 +291,9 @@ impl Tree {
 fn update_summary(child: &mut Child, effect: &UpsertEffect) {
     child.usage += effect.usage;
     child.newest = child.newest.max(effect.newest);
+    if effect.usage.keys != 0 {
+        child.resized = child.resized.max(effect.newest);
+    }
 }
 
 fn upsert(node: &mut Node, key: &[u8], change: UpsertFn<'_>) -> UpsertEffect {
@@ -455,6 +462,7 @@ fn rebalance(children: &mut Sorted<Child>, i: usize) {
 fn merge(left: &mut Child, right: Child) {
     left.usage += right.usage;
     left.newest = left.newest.max(right.newest);
+    left.resized = left.resized.max(right.resized);
     match (&mut left.node, right.node) {
         (Node::Leaf(entries), Node::Leaf(more)) => {
             Arc::make_mut(entries).append(Arc::unwrap_or_clone(more));
