@@ -8,7 +8,14 @@ use crate::index::KeyMeta;
 use crate::rows::{self, Row};
 use crate::span::Span;
 use crate::state::ValueSource;
-use crate::{Deferral, DeferredRange, Error, RangeOptions, RangeResult, Revision, Store, record};
+use crate::{
+    Deferral, DeferredRange, Error, RangeOptions, RangeResult, Revision, SortTarget, Store, record,
+};
+
+/// Minimum number of rows that a sort by value with a limit collects between two prunings.
+const MIN_ROWS_PER_PRUNING: usize = 1024;
+/// The same as a multiple of the limit, because each pruning reads the remaining values again.
+const LIMITS_PER_PRUNING: usize = 8;
 
 /// What a range read selects. Repeating it gives the same rows until `at` is compacted.
 #[derive(Clone, Copy)]
@@ -23,9 +30,12 @@ pub(crate) struct Query<'q> {
 /// Receives the live keys of a query in key order.
 pub(crate) struct Collector<'c> {
     store: &'c Store,
+    values: &'c ValueSource,
     query: Query<'c>,
     deferral: &'c mut Deferral,
     rows: Vec<Row>,
+    /// The number of rows at which those that cannot be in the result are dropped.
+    prune_at: Option<usize>,
     /// The first deferred key of a read in key order. From there on, rows are only measured.
     first_deferred: Option<Box<[u8]>>,
     deferred: Extent,
@@ -33,9 +43,22 @@ pub(crate) struct Collector<'c> {
 }
 
 impl<'c> Collector<'c> {
-    pub fn new(store: &'c Store, query: Query<'c>, deferral: &'c mut Deferral) -> Self {
+    pub fn new(
+        store: &'c Store,
+        values: &'c ValueSource,
+        query: Query<'c>,
+        deferral: &'c mut Deferral,
+    ) -> Self {
+        let limit = query.options.max_pairs();
+        let between = limit
+            .saturating_mul(LIMITS_PER_PRUNING)
+            .max(MIN_ROWS_PER_PRUNING);
+        // The other targets are in the index, and have a shortlist.
+        let is_by_value = query.options.sort_target == SortTarget::Value;
         Self {
             store,
+            values,
+            prune_at: limit.checked_add(between).filter(|_| is_by_value),
             query,
             deferral,
             rows: Vec::new(),
@@ -64,6 +87,9 @@ impl<'c> Collector<'c> {
             return ControlFlow::Continue(());
         }
         if !options.is_streamed() {
+            if self.prune_at == Some(self.rows.len()) {
+                self.prune();
+            }
             self.rows.push(row());
             let is_complete = self.rows.len() >= options.read_limit();
             return if is_complete {
@@ -93,12 +119,23 @@ impl<'c> Collector<'c> {
         ControlFlow::Break(())
     }
 
+    /// Keeps only the best rows so far, and one more, which determines `more`.
+    fn prune(&mut self) {
+        let Query { epoch, options, .. } = self.query;
+        match rows::sort(self.store, epoch, self.values, &mut self.rows, options) {
+            Ok(()) => self.rows.truncate(options.max_pairs() + 1),
+            // The final sort reports the error, after it has registered all corrupt records.
+            Err(_) => self.prune_at = None,
+        }
+    }
+
     /// Sorts and truncates the rows of a read that is not streamed.
     ///
     /// They were collected up to [`RangeOptions::read_limit`]. With a sort target other than the key
     /// but no sort order, the result therefore comes from the first keys, not from the lowest
     /// targets of the whole range.
-    fn sort(&mut self, values: &ValueSource) -> Result<(), Error> {
+    fn sort(&mut self) -> Result<(), Error> {
+        let values = self.values;
         let Query { epoch, options, .. } = self.query;
         rows::sort(self.store, epoch, values, &mut self.rows, options)?;
         self.more = self.rows.len() > options.max_pairs();
@@ -110,19 +147,19 @@ impl<'c> Collector<'c> {
     }
 
     /// Returns all rows of a read that is not streamed, without loading them.
-    pub fn into_sorted(mut self, values: &ValueSource) -> Result<Vec<Row>, Error> {
-        self.sort(values)?;
+    pub fn into_sorted(mut self) -> Result<Vec<Row>, Error> {
+        self.sort()?;
         Ok(self.rows)
     }
 
     /// Returns the result without its revision and count, or `None` if the read must be repeated
     /// without deferral. The caller must keep the query's revision from being compacted meanwhile.
-    pub fn finish(mut self, values: &ValueSource) -> Result<Option<RangeResult>, Error> {
+    pub fn finish(mut self) -> Result<Option<RangeResult>, Error> {
         let store = self.store;
         let query = self.query;
         let mut source = self.first_deferred.take().map(Source::Scan);
         if !query.options.is_streamed() {
-            self.sort(values)?;
+            self.sort()?;
             let pool = &store.config.responses;
             let fits = |row: &&Row| self.deferral.try_spend(row.size(), pool);
             let first = self.rows.iter().take_while(fits).count();
@@ -136,7 +173,7 @@ impl<'c> Collector<'c> {
         if source.is_some() && (self.deferred.has_unknown_size || store.corruption().exists()) {
             return Ok(None);
         }
-        store.load(query.epoch, values, &mut self.rows)?;
+        store.load(query.epoch, self.values, &mut self.rows)?;
         let defer = |source| {
             let reads = self.deferral.reads.get_or_insert_default().clone();
             DeferredRange::new(store, query, source, self.deferred, reads)

@@ -374,7 +374,11 @@ impl Range {
             };
             // The compaction that saved this state has not reached its key yet.
             saved.next_if(|(key, _)| *key == entry.key());
-            if visit(entry.key(), meta, &|| Row::new(entry, meta, from_index)).is_break() {
+            if visit(entry.key(), meta, &|| {
+                Row::for_read(entry, meta, &self.options)
+            })
+            .is_break()
+            {
                 return Ok(Some(entry.key().into()));
             }
         }
@@ -417,7 +421,7 @@ impl Range {
         let hold = cursor.hold.as_ref().ok_or(Error::Closed)?;
         let values = hold.values(store)?;
         let mut deferral = Deferral::never();
-        let mut collector = Collector::new(store, self.query(&self.start), &mut deferral);
+        let mut collector = Collector::new(store, &values, self.query(&self.start), &mut deferral);
         collector.expect(pairs);
         if cursor.superseded.is_empty() {
             store.scan(&mut collector, None).ok_or(Error::Closed)?;
@@ -433,7 +437,7 @@ impl Range {
                 })?;
             }
         }
-        collector.into_sorted(&values)
+        collector.into_sorted()
     }
 
     /// Makes the range independent of the index, with a list that `has_pairs` or only locations.

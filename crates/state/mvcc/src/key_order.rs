@@ -31,7 +31,7 @@ fn shared_prefix<'k>(mut keys: impl Iterator<Item = &'k [u8]>) -> usize {
     keys.fold(first, shorten).len()
 }
 
-/// Returns the numbers below `count` in the order of their keys.
+/// Returns the numbers below `count` in the order of their keys. The sort is stable.
 pub(crate) fn sorted<'k>(count: u32, key: impl Fn(u32) -> &'k [u8]) -> Vec<u32> {
     let mut order: Vec<(u64, u32)> = (0..count).map(|number| (0, number)).collect();
     // Ranges of `order` whose keys share a prefix of the given length. A stack, because the depth
@@ -41,7 +41,7 @@ pub(crate) fn sorted<'k>(count: u32, key: impl Fn(u32) -> &'k [u8]) -> Vec<u32> 
         let mut start = range.start;
         let group = &mut order[range];
         if group.len() <= MAX_SMALL_GROUP {
-            group.sort_unstable_by_key(|(_, number)| &key(*number)[depth..]);
+            group.sort_by_key(|(_, number)| &key(*number)[depth..]);
             continue;
         }
         let depth = depth + shared_prefix(group.iter().map(|(_, number)| &key(*number)[depth..]));
@@ -76,11 +76,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn order_is_that_of_byte_strings(mut keys in vec(key(), 0..600)) {
+        fn order_is_that_of_a_stable_sort(keys in vec(key(), 0..600)) {
             let order = sorted(keys.len() as u32, |number| &keys[number as usize]);
-            let found: Vec<_> = order.into_iter().map(|number| keys[number as usize].clone()).collect();
-            keys.sort();
-            prop_assert_eq!(found, keys);
+            let mut expected: Vec<_> = (0..keys.len() as u32).collect();
+            expected.sort_by_key(|number| &keys[*number as usize]);
+            prop_assert_eq!(order, expected);
         }
     }
 }

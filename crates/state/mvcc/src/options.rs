@@ -67,6 +67,11 @@ impl RangeOptions {
         limit.filter(|limit| *limit > 0 && is_reversed && !self.has_filters())
     }
 
+    /// Returns whether the read continues a list, whose first page has fixed the revision.
+    pub(crate) fn is_later_page(&self) -> bool {
+        self.limit > 0 && self.revision > 0
+    }
+
     pub(crate) fn has_filters(&self) -> bool {
         let filters = [
             self.min_mod_revision,

@@ -154,6 +154,7 @@ impl Store {
         let at = Revision::end_of(at);
         let mut collector = Collector::new(
             self,
+            &values,
             Query {
                 span,
                 at,
@@ -166,7 +167,7 @@ impl Store {
         if self.scan(&mut collector, Some(leaves)).is_none() {
             return Ok(None);
         }
-        let result = collector.finish(&values);
+        let result = collector.finish();
         drop(pin);
         let pairs = self.unless_replaced(result, &values, epoch)?.flatten();
         Ok(pairs.map(|pairs| RangeResult {
@@ -203,9 +204,7 @@ impl Store {
                 let Some(meta) = entry.after(at) else {
                     return ControlFlow::Continue(());
                 };
-                collector.add(entry.key(), meta, || {
-                    Row::new(entry, meta, options.needs_no_records())
-                })
+                collector.add(entry.key(), meta, || Row::for_read(entry, meta, options))
             });
             if flow.is_break() || leaves.next.is_none() {
                 return Some(());
@@ -269,7 +268,7 @@ impl Store {
             return;
         }
         let state = self.read();
-        loaded.retain(|i| state.cache.wants(rows[*i].is_hot));
+        loaded.retain(|i| state.cache.wants(rows[*i].is_hot, rows.len()));
         drop(state);
         for chunk in loaded.chunks(CACHE_FILLS_PER_LOCK) {
             // Caching is optional, so never wait for the lock.
@@ -278,7 +277,7 @@ impl Store {
             };
             for row in chunk.iter().map(|i| &rows[*i]) {
                 if let Some(kv) = row.kv.as_ref()
-                    && state.cache.wants(row.is_hot)
+                    && state.cache.wants(row.is_hot, rows.len())
                 {
                     state.cache_value(kv.key_slice(), row.meta.modified, kv);
                 }

@@ -63,6 +63,14 @@ pub(crate) fn bare_len(key: &[u8], create: i64, modified: i64, version: i64) -> 
 
 /// Encodes a put into an allocation of the exact size.
 pub(crate) fn encode_put(fields: Parsed<'_>, modified: i64, value: &[u8]) -> Encoded {
+    let kv = encode_pair(fields, modified, value);
+    let key_end = bytes_len(fields.key);
+    let key = kv.encoded().slice(key_end - fields.key.len()..key_end);
+    Encoded { kv, key }
+}
+
+/// Like [`encode_put`] without the key, whose shared reference costs a second allocation.
+pub(crate) fn encode_pair(fields: Parsed<'_>, modified: i64, value: &[u8]) -> RawKv {
     let Parsed {
         key,
         create,
@@ -72,23 +80,13 @@ pub(crate) fn encode_put(fields: Parsed<'_>, modified: i64, value: &[u8]) -> Enc
     let size = bare_len(key, create, modified, version) + bytes_len(value) + number_len(lease);
     let mut out = Vec::with_capacity(size);
     push_bytes(&mut out, KEY, key);
-    let key_end = out.len();
     push_number(&mut out, CREATE, create);
     push_number(&mut out, MOD, modified);
     push_number(&mut out, VERSION, version);
     push_bytes(&mut out, VALUE, value);
     push_number(&mut out, LEASE, lease);
     debug_assert_eq!(out.len(), size, "the size was computed exactly");
-    into_encoded(out, key.len(), key_end)
-}
-
-fn into_encoded(out: Vec<u8>, key_len: usize, key_end: usize) -> Encoded {
-    let bytes = Bytes::from(out);
-    let key = bytes.slice(key_end - key_len..key_end);
-    Encoded {
-        kv: RawKv::from_encoded(bytes),
-        key,
-    }
+    RawKv::from_encoded(out.into())
 }
 
 /// Encodes the pair of a deletion's event: the key and the mod revision.

@@ -4,9 +4,8 @@ use api::RawKv;
 use backend::{Bucket, View};
 
 use crate::index::{Entry, KeyMeta, Location};
-use crate::record;
 use crate::state::ValueSource;
-use crate::{Error, RangeOptions, SortOrder, SortTarget, Store};
+use crate::{Error, RangeOptions, SortOrder, SortTarget, Store, key_order, record};
 
 /// Maximum number of values per lookup in the backend's uncommitted batches, during which writes
 /// are blocked.
@@ -54,6 +53,14 @@ impl Row {
         Self { meta, kv, is_hot }
     }
 
+    /// Like [`Row::new`], for a read with `options`. The pages of a list pass each value only once, so they
+    /// do not make it worth caching.
+    pub fn for_read(entry: &Entry, meta: KeyMeta, options: &RangeOptions) -> Self {
+        let mut row = Self::new(entry, meta, options.needs_no_records());
+        row.is_hot &= !options.is_later_page();
+        row
+    }
+
     /// Like [`Row::new`], for a state that is no longer in the index.
     pub fn superseded(key: &[u8], meta: KeyMeta, from_index: bool) -> Self {
         Self {
@@ -94,7 +101,7 @@ impl Row {
         if !keeps_lease {
             fields.lease = 0;
         }
-        self.kv = Some(record::encode_put(fields, self.meta.modified.main, b"").kv);
+        self.kv = Some(record::encode_pair(fields, self.meta.modified.main, b""));
         Ok(())
     }
 
@@ -117,7 +124,7 @@ fn with_lease_only(key: &[u8], meta: KeyMeta, lease: i64) -> RawKv {
         version: meta.version,
         lease,
     };
-    record::encode_put(fields, meta.modified.main, b"").kv
+    record::encode_pair(fields, meta.modified.main, b"")
 }
 
 /// Loads the uncached values and returns the indexes of their rows. Registers every corrupt record
@@ -241,6 +248,7 @@ pub(crate) fn passes(meta: &KeyMeta, options: &RangeOptions) -> bool {
 }
 
 /// Sorts rows that are in key order. Rows with equal targets stay in key order in both directions.
+/// After an error, the rows are unchanged.
 ///
 /// Go's sort gives the same result for up to 12 rows. Beyond that its order of equal rows depends
 /// on pivot selection, so key order is equally valid.
@@ -257,7 +265,7 @@ pub(crate) fn sort(
         SortTarget::Version => sort_by(rows, options, |row| row.meta.version),
         SortTarget::Create => sort_by(rows, options, |row| row.meta.create),
         SortTarget::Mod => sort_by(rows, options, |row| row.meta.modified.main),
-        SortTarget::Value => *rows = sorted_by_value(store, epoch, values, rows, options)?,
+        SortTarget::Value => sort_by_value(store, epoch, values, rows, options)?,
     }
     Ok(())
 }
@@ -270,23 +278,43 @@ fn sort_by<T, K: Ord>(items: &mut [T], options: &RangeOptions, target: impl Fn(&
     }
 }
 
-/// Returns the rows in the order of their values, which are compared in the mapped file instead of
-/// being loaded.
-fn sorted_by_value(
+/// Sorts rows by their values, which are compared in the mapped file instead of being loaded.
+fn sort_by_value(
     store: &Store,
     epoch: u64,
     values: &ValueSource,
-    rows: &[Row],
+    rows: &mut Vec<Row>,
     options: &RangeOptions,
-) -> Result<Vec<Row>, Error> {
+) -> Result<(), Error> {
     let view = view_for(values, rows);
-    let mut order = Vec::with_capacity(rows.len());
-    each_stored(store, epoch, view.as_ref(), rows, |row, stored| {
-        order.push((record::parse_with_value(stored)?.1, row));
+    let mut targets = Vec::with_capacity(rows.len());
+    each_stored(store, epoch, view.as_ref(), rows, |_, stored| {
+        targets.push(record::parse_with_value(stored)?.1);
         Ok(())
     })?;
-    sort_by(&mut order, options, |(value, _)| *value);
-    Ok(order.into_iter().map(|(_, row)| row.clone()).collect())
+    // Reversing both the input and the output keeps equal values in their order.
+    let is_descending = options.sort_order == SortOrder::Descend;
+    let count = rows.len();
+    let index = |number: u32| {
+        if is_descending {
+            count - 1 - number as usize
+        } else {
+            number as usize
+        }
+    };
+    let mut order = key_order::sorted(count as u32, |number| targets[index(number)]);
+    if is_descending {
+        order.reverse();
+    }
+    let take = |number| {
+        let row = &mut rows[index(number)];
+        Row {
+            kv: row.kv.take(),
+            ..*row
+        }
+    };
+    *rows = order.into_iter().map(take).collect();
+    Ok(())
 }
 
 /// Returns the rows with the pairs of a `keys_only` read that keeps the leases. Loads no value.
@@ -326,19 +354,24 @@ fn each_stored<'r>(
     mut visit: impl FnMut(&'r Row, &'r [u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut corrupt = None;
-    for row in rows {
-        let stored = match (&row.kv, view) {
-            (None, Some(view)) => {
-                let stored = view.borrow(Bucket::Key, row.meta.modified.plain_key().as_ref())?;
+    for chunk in rows.chunks(MAX_VALUES_PER_LOOKUP) {
+        let missing = chunk.iter().filter(|row| row.kv.is_none());
+        let keys: Vec<_> = missing.map(|row| row.meta.modified.plain_key()).collect();
+        let found = view.map(|view| view.borrow_many(Bucket::Key, &keys));
+        let mut found = found.transpose()?.into_iter().flatten();
+        for row in chunk {
+            let stored = if let Some(kv) = &row.kv {
+                Some(&kv.encoded()[..])
+            } else {
+                let stored = found.next().flatten();
                 is_usable(store, epoch, row.meta, stored)
                     .then_some(stored)
                     .flatten()
+            };
+            match stored {
+                Some(stored) => visit(row, stored)?,
+                None => corrupt = corrupt.or(Some(row.meta.modified)),
             }
-            (kv, _) => kv.as_ref().map(|kv| &kv.encoded()[..]),
-        };
-        match stored {
-            Some(stored) => visit(row, stored)?,
-            None => corrupt = corrupt.or(Some(row.meta.modified)),
         }
     }
     corrupt.map_or(Ok(()), |revision| Err(Error::CorruptRecord(revision)))

@@ -231,7 +231,8 @@ impl<'a> WriteTxn<'a> {
             epoch: self.store().read().epoch,
             options,
         };
-        let mut collector = Collector::new(self.store(), query, deferral);
+        let values = ValueSource::Live(Arc::clone(self.backend.backend()));
+        let mut collector = Collector::new(self.store(), &values, query, deferral);
         let shortlist = Shortlist::new(options, || self.changes.range(span).count());
         self.each(
             span,
@@ -239,8 +240,7 @@ impl<'a> WriteTxn<'a> {
             shortlist,
             &mut |key, row| collector.add(key, row.meta, || row),
         );
-        let values = ValueSource::Live(Arc::clone(self.backend.backend()));
-        collector.finish(&values)
+        collector.finish()
     }
 
     /// Returns the lowest key that a descending read with a limit must visit.

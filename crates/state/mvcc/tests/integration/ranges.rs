@@ -266,3 +266,27 @@ fn lock_queries_agree_with_the_model() {
     }
     assert!(member.store.has_create_order(range.0, range.1, &oldest));
 }
+
+#[test]
+fn pages_of_repeated_lists_leave_the_cache_small() {
+    let dir = tempfile::tempdir().unwrap();
+    let roomy = mvcc::Config {
+        value_cache_bytes: 4 << 20,
+        ..crate::common::config()
+    };
+    let mut member = Member::open_with(crate::common::real(), dir.path(), roomy);
+    for i in 0..1000 {
+        member.put(&format!("{i:04}"), &"v".repeat(1000));
+    }
+    let before = member.store.stats().cached_bytes;
+    let page = RangeOptions {
+        limit: 500,
+        revision: member.store.current_revision(),
+        ..RangeOptions::default()
+    };
+    for start in [b"0000", b"0500"].repeat(3) {
+        let result = member.store.range(start, b"\0", &page).unwrap();
+        assert_eq!(result.kvs.len(), 500);
+    }
+    assert_eq!(member.store.stats().cached_bytes, before);
+}

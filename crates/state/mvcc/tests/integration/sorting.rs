@@ -53,6 +53,56 @@ fn equal_elements_stay_in_key_order() {
     }
 }
 
+/// The range has enough keys for its rows to be pruned, and its values are in the file and in memory.
+#[test]
+fn limited_sort_by_value_is_the_start_of_a_stable_sort() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::open(dir.path());
+    let pair = |i: u32| {
+        (
+            format!("{i:04}"),
+            format!("shared prefix {}", i * 7919 % 701),
+        )
+    };
+    let pairs: Vec<_> = (0..3000).map(pair).collect();
+    let put_all = |member: &mut Member, pairs: &[(String, String)]| {
+        let mut txn = member.writer.begin(&mut member.log);
+        for (key, value) in pairs {
+            txn.put(key, value, 0);
+        }
+        txn.finish();
+        member.end_entry();
+    };
+    put_all(&mut member, &pairs[500..]);
+    member.store.backend().flush().unwrap();
+    drop(member);
+    let mut member = Member::open(dir.path());
+    put_all(&mut member, &pairs[..500]);
+    for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
+        let mut expected = pairs.clone();
+        expected.sort_by(|a, b| match sort_order {
+            SortOrder::Descend => b.1.cmp(&a.1),
+            _ => a.1.cmp(&b.1),
+        });
+        for limit in [1, 10, 200, 3000] {
+            let options = RangeOptions {
+                limit: limit as i64,
+                sort_order,
+                sort_target: SortTarget::Value,
+                ..RangeOptions::default()
+            };
+            let result = member.store.range(b"0", b"\0", &options).unwrap();
+            let keys: Vec<_> = result.kvs.iter().map(api::RawKv::key_slice).collect();
+            let first: Vec<_> = expected[..limit]
+                .iter()
+                .map(|(key, _)| key.as_bytes())
+                .collect();
+            assert_eq!(keys, first);
+            assert_eq!((result.count, result.more), (3000, limit < 3000));
+        }
+    }
+}
+
 #[test]
 fn keys_only_leaves_the_lease_out_unless_sorted_by_value() {
     let dir = tempfile::tempdir().unwrap();
