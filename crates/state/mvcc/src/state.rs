@@ -14,7 +14,10 @@ const VALUE_OVERHEAD_BYTES: usize = 80;
 /// Maximum number of leaves that one eviction call sweeps, which bounds how long the lock is held.
 const MAX_EVICTION_LEAVES: usize = 8;
 /// Up to this size, or an eighth of its budget if that is less, the cache accepts every value.
-const MAX_SMALL_CACHE_BYTES: usize = 8 << 20;
+const MAX_SMALL_CACHE_BYTES: usize = 2 << 20;
+/// Size from which range reads add nothing to the cache. They load their records together, which
+/// costs little, whereas a repeated list would copy a large part of the page cache to the heap.
+const MAX_RANGE_CACHE_BYTES: usize = 8 << 20;
 
 /// The index and the state that must be read atomically with it.
 #[derive(Debug)]
@@ -78,11 +81,15 @@ impl Cache {
         self.bytes -= value.map_or(0, cost);
     }
 
-    /// Returns whether a read should add a value to the cache. The last sixteenth is reserved for
-    /// writes: a full cache evicts on every write, and readers would take the lock to add one value
-    /// each.
-    pub fn wants(&self, is_hot: bool) -> bool {
-        self.is_small() || (is_hot && self.bytes < self.budget - self.budget / 16)
+    /// Returns whether a read of `pairs` keys should add a value to the cache. The last sixteenth is
+    /// reserved for writes: a full cache evicts on every write, and readers would take the lock to
+    /// add one value each.
+    pub fn wants(&self, is_hot: bool, pairs: usize) -> bool {
+        let mut limit = self.budget - self.budget / 16;
+        if pairs > 1 {
+            limit = limit.min(MAX_RANGE_CACHE_BYTES);
+        }
+        self.is_small() || (is_hot && self.bytes < limit)
     }
 
     fn small_bytes(&self) -> usize {

@@ -4,17 +4,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::RawKv;
+use smallvec::SmallVec;
 
 use crate::Revision;
 use crate::index::{Stamp, Usage};
+
+/// Changes in ascending order. Most keys change only once or twice between two compactions, and then
+/// need no allocation for this list.
+type Stamps = SmallVec<Stamp, 2>;
 
 /// A closed generation of a key, from its creation to its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Generation {
     create: i64,
     version: i64,
-    /// In ascending order. The last one is the tombstone.
-    revisions: Vec<Stamp>,
+    /// The last one is the tombstone.
+    revisions: Stamps,
 }
 
 /// The oldest generation of a key that survives a compaction.
@@ -31,8 +36,8 @@ enum Oldest {
 /// The earlier changes of a key. Allocated only for keys with more than one change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct History {
-    /// The changes of the current generation except the latest, in ascending order.
-    revisions: Vec<Stamp>,
+    /// The changes of the current generation except the latest.
+    revisions: Stamps,
     /// Closed generations, oldest first.
     generations: Vec<Generation>,
     /// The number of changes in both lists, and the total size of their records.
@@ -192,7 +197,7 @@ impl Entry {
 
     /// Removes and returns the earlier changes of the current generation, followed by the latest
     /// one.
-    fn take_revisions(&mut self) -> Vec<Stamp> {
+    fn take_revisions(&mut self) -> Stamps {
         let mut revisions = self
             .history
             .as_mut()
@@ -401,9 +406,9 @@ impl Entry {
             let closed = history
                 .generations
                 .iter()
-                .flat_map(|closed| &closed.revisions);
+                .flat_map(|closed| closed.revisions.iter());
             (history.count, history.bytes) = closed
-                .chain(&history.revisions)
+                .chain(history.revisions.iter())
                 .fold((0, 0), |(count, bytes), change| {
                     (count + 1, bytes + change.size())
                 });

@@ -64,6 +64,31 @@ fn cache_keeps_only_values_that_are_read_again() {
     assert!(percent() < 25, "an earlier read is forgotten after a sweep");
 }
 
+#[test]
+fn only_reads_of_single_keys_fill_a_large_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let roomy = Config {
+        value_cache_bytes: 64 << 20,
+        ..config()
+    };
+    let mut member = Member::open_with(real(), dir.path(), roomy);
+    let keys = || (0..160).map(|i| format!("{i:03}"));
+    for key in keys() {
+        member.put(&key, &"v".repeat(100_000));
+    }
+    let plain = RangeOptions::default();
+    let cached_mib = || member.store.stats().cached_bytes >> 20;
+    assert_eq!(cached_mib(), 2);
+    for _ in 0..3 {
+        all(&member, &plain);
+    }
+    assert_eq!(cached_mib(), 8);
+    for key in keys() {
+        member.store.range(key.as_bytes(), b"", &plain).unwrap();
+    }
+    assert_eq!(cached_mib(), 15);
+}
+
 struct PreviousWanted(AtomicBool);
 
 impl mvcc::EventSink for PreviousWanted {
