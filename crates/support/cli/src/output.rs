@@ -129,10 +129,13 @@ impl Write for Output {
             flush_first.lock().flush()?;
         }
         let mut sink = self.sink.lock();
-        sink.pending.extend_from_slice(bytes);
-        if sink.pending.len() > sink.limit {
+        if sink.pending.len() + bytes.len() > sink.limit {
             sink.flush()?;
         }
+        if bytes.len() >= sink.limit {
+            return sink.target.write(bytes);
+        }
+        sink.pending.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -151,12 +154,19 @@ impl Write for Output {
 
 impl Sink {
     fn flush(&mut self) -> io::Result<()> {
-        let pending = std::mem::take(&mut self.pending);
-        let written = match &mut self.target {
-            Target::Stdout => write_now(&mut io::stdout().lock(), &pending),
-            Target::Stderr => write_now(&mut io::stderr().lock(), &pending),
-            Target::Relay { writer, .. } => write_now(writer, &pending),
-            Target::Memory(bytes) => bytes.write_all(&pending),
+        let written = self.target.write(&self.pending);
+        self.pending.clear();
+        written
+    }
+}
+
+impl Target {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let written = match self {
+            Self::Stdout => write_now(&mut io::stdout().lock(), bytes),
+            Self::Stderr => write_now(&mut io::stderr().lock(), bytes),
+            Self::Relay { writer, .. } => write_now(writer, bytes),
+            Self::Memory(all) => all.write_all(bytes),
         };
         match written {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {

@@ -5,6 +5,7 @@
 //!
 //! Architecture invariant: this crate is independent of etcd, does no I/O and has no state.
 
+mod base64;
 mod duration;
 mod hex;
 mod json;
@@ -19,12 +20,13 @@ mod units;
 mod unquote;
 mod url;
 
+pub use self::base64::{BASE64, base64_engine, push_base64};
 pub use duration::{DurationError, GoDuration, MAX_DURATION, format_nanos, parse_duration};
-pub use hex::{Hex, hex_bytes};
+pub use hex::{Hex, hex_bytes, push_hex, push_hex_escapes};
 pub use json::{Escape, json_string_end, push_json_string};
 pub use number::{NumberError, NumberErrorKind, parse_bool, parse_int, parse_uint};
 pub use os_error::os_error;
-pub use quote::{quote, quote_bytes, shell_word};
+pub use quote::{is_printable, push_quoted, quote, quote_bytes, shell_word};
 pub use size::human_bytes;
 #[cfg(feature = "timestamp")]
 pub use timestamp::{format_rfc3339, parse_rfc3339, unix_nanos};
