@@ -1,9 +1,12 @@
 //! Snapshot files: their trailing checksum, and the usual reasons why one is not a database.
 
+use std::ops::Range;
 use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use disk::{File, Fs, OpenOptions};
-use sha2::{Digest as _, Sha256};
 
 use crate::{Error, Interrupt};
 
@@ -16,6 +19,8 @@ const MAX_PAGE_BYTES: u32 = 16 << 20;
 /// Buffer size for hashing and copying. On some file systems, large writes cost half as much as
 /// small ones.
 const CHUNK_BYTES: usize = 1 << 20;
+/// Maximum number of chunks that wait for the hashing thread.
+const MAX_QUEUED_CHUNKS: usize = 2;
 /// The offset and the bytes of bbolt's magic number.
 const BBOLT_MAGIC: (usize, &[u8]) = (16, &0xED0C_DAED_u32.to_le_bytes());
 
@@ -87,30 +92,77 @@ pub(crate) fn each_chunk(
     len: u64,
     mut visit: impl FnMut(u64, &[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut chunk = Vec::new();
     for offset in (0..len).step_by(CHUNK_BYTES) {
-        let chunk = &mut buffer[..(len - offset).min(CHUNK_BYTES as u64) as usize];
-        file.read_exact_at(chunk, offset)
-            .map_err(Error::file("read", path))?;
-        visit(offset, chunk)?;
+        read_chunk(file, path, offset..len, &mut chunk)?;
+        visit(offset, &chunk)?;
     }
     Ok(())
 }
 
+/// Like [`each_chunk`], but also returns the checksum of those bytes. A second thread does nothing but
+/// compute it, because that is the slowest step and cannot be divided.
+pub(crate) fn each_chunk_hashed(
+    file: &dyn File,
+    path: &Path,
+    len: u64,
+    mut visit: impl FnMut(u64, &[u8]) -> Result<(), Error>,
+) -> Result<[u8; DIGEST_BYTES as usize], Error> {
+    thread::scope(|scope| {
+        let (queue, queued) = mpsc::sync_channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
+        let (recycle, spare) = mpsc::channel();
+        let hashing = scope.spawn(move || {
+            // Without the CPU's SHA extensions, this is twice as fast as the `sha2` crate.
+            let mut hash = Context::new(&SHA256);
+            for chunk in queued {
+                hash.update(&chunk);
+                let _ = recycle.send(chunk);
+            }
+            hash.finish()
+        });
+        for offset in (0..len).step_by(CHUNK_BYTES) {
+            let mut chunk = spare.try_recv().unwrap_or_default();
+            read_chunk(file, path, offset..len, &mut chunk)?;
+            visit(offset, &chunk)?;
+            // This fails only after a panic of the thread.
+            let _ = queue.send(chunk);
+        }
+        drop(queue);
+        let hash = hashing
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let mut digest = [0; DIGEST_BYTES as usize];
+        digest.copy_from_slice(hash.as_ref());
+        Ok(digest)
+    })
+}
+
+/// Replaces `chunk` with the first chunk of a range of a file.
+fn read_chunk(
+    file: &dyn File,
+    path: &Path,
+    range: Range<u64>,
+    chunk: &mut Vec<u8>,
+) -> Result<(), Error> {
+    chunk.resize(
+        (range.end - range.start).min(CHUNK_BYTES as u64) as usize,
+        0,
+    );
+    file.read_exact_at(chunk, range.start)
+        .map_err(Error::file("read", path))
+}
+
 /// Returns the checksum of a file's first `len` bytes. `progress` receives the number of bytes
-/// hashed so far.
+/// read so far.
 pub(crate) fn digest(
     file: &dyn File,
     path: &Path,
     len: u64,
     progress: impl Fn(u64) -> Result<(), Error>,
 ) -> Result<[u8; DIGEST_BYTES as usize], Error> {
-    let mut hash = Sha256::new();
-    each_chunk(file, path, len, |offset, chunk| {
-        hash.update(chunk);
+    each_chunk_hashed(file, path, len, |offset, chunk| {
         progress(offset + chunk.len() as u64)
-    })?;
-    Ok(hash.finalize().into())
+    })
 }
 
 /// Appends to `error` what is wrong with the file at `path`, if that is evident. Scripts match the

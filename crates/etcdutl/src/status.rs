@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::thread;
 
-use backend::Bucket;
+use backend::{Bucket, Crc32c};
 use disk::RealFs;
 use membership::Version;
 use mvcc::Revision;
@@ -12,9 +12,6 @@ use crate::files::{self, Database};
 use crate::live_keys::LiveKeys;
 use crate::pages::check_pages;
 use crate::{Error, Interrupt, restrictions, snapshot_file};
-
-/// Interval, in bytes read, at which mapped memory is released.
-const RELEASE_INTERVAL_BYTES: u64 = 16 << 20;
 
 /// Summary of a snapshot or database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,16 +71,15 @@ fn summary(database: &Database, interrupt: &Interrupt) -> Result<Status, Error> 
     let mut scan = FullScan {
         database,
         interrupt,
-        hash: 0,
+        hash: Crc32c::default(),
         revision: 0,
         keys: LiveKeys::new(),
-        read: 0,
     };
     for name in database.tx.buckets() {
         scan.bucket(name?)?;
     }
     Ok(Status {
-        hash: scan.hash,
+        hash: scan.hash.value(),
         revision: scan.revision,
         total_keys: scan.keys.count(),
         total_size: database.tx.size(),
@@ -95,38 +91,27 @@ fn summary(database: &Database, interrupt: &Interrupt) -> Result<Status, Error> 
 struct FullScan<'d> {
     database: &'d Database,
     interrupt: &'d Interrupt,
-    hash: u32,
+    hash: Crc32c,
     revision: i64,
     keys: LiveKeys,
-    /// Bytes read since memory was last released.
-    read: u64,
 }
 
 impl FullScan<'_> {
     fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
-        self.hash = crc32c::crc32c_append(self.hash, name);
+        self.hash.append(name);
         let Some(bucket) = self.database.tx.bucket(name)? else {
             return Ok(());
         };
         let is_key = name == Bucket::Key.name().as_bytes();
-        let mut cursor = bucket.cursor();
-        let mut item = cursor.first()?;
-        while let Some((key, value)) = item {
+        bucket.try_for_each(|(key, value)| {
             let value = value.unwrap_or_default();
-            self.hash = crc32c::crc32c_append(self.hash, key);
-            self.hash = crc32c::crc32c_append(self.hash, value);
+            self.hash.append(key);
+            self.hash.append(value);
             if is_key {
                 self.record(key, value)?;
             }
-            self.read += (key.len() + value.len()) as u64;
-            if self.read >= RELEASE_INTERVAL_BYTES {
-                self.read = 0;
-                self.database.tx.release_memory();
-                self.interrupt.check()?;
-            }
-            item = cursor.next()?;
-        }
-        Ok(())
+            self.interrupt.check()
+        })
     }
 
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 
-use disk::{File, Fs, OpenOptions, WriteBehind};
+use disk::{Fs, OpenOptions, WriteBehind};
 
 use crate::snapshot_file::{self, DIGEST_BYTES};
 use crate::{Error, Interrupt, Progress};
@@ -48,20 +47,32 @@ pub(crate) fn copy(
     let target = fs
         .open(path, OpenOptions::create())
         .map_err(Error::file("open", path))?;
-    let job = CopyJob {
-        from,
-        to: path,
-        source: source.as_ref(),
-        target: &target,
-        body,
-        interrupt,
-        progress: Progress::new(interrupt, "restoring", body),
+    let mut write_behind =
+        WriteBehind::new(Arc::clone(&target)).map_err(Error::file("write", path))?;
+    let progress = Progress::new(interrupt, "restoring", body);
+    let write = |offset, chunk: &[u8]| {
+        target
+            .write_all_at(chunk, offset)
+            .map_err(Error::file("write", path))?;
+        let done = offset + chunk.len() as u64;
+        write_behind.on_progress(done);
+        progress.reached(done)
     };
-    if skip_check {
-        job.copy()?;
+    let got = if skip_check {
+        snapshot_file::each_chunk(source.as_ref(), from, body, write)?;
+        None
+    } else {
+        Some(snapshot_file::each_chunk_hashed(
+            source.as_ref(),
+            from,
+            body,
+            write,
+        )?)
+    };
+    write_behind.finish().map_err(Error::file("sync", path))?;
+    let Some(got) = got else {
         return Ok(Digest::Unverified);
-    }
-    let got = job.copy_and_hash()?;
+    };
     let mut expected = [0; DIGEST_BYTES as usize];
     source
         .read_exact_at(&mut expected, body)
@@ -70,49 +81,5 @@ pub(crate) fn copy(
         Ok(Digest::Verified)
     } else {
         Err(explained(Error::Digest { expected, got }))
-    }
-}
-
-struct CopyJob<'j> {
-    from: &'j Path,
-    to: &'j Path,
-    source: &'j dyn File,
-    target: &'j Arc<dyn File>,
-    /// Length of the database in bytes.
-    body: u64,
-    interrupt: &'j Interrupt,
-    progress: Progress<'j>,
-}
-
-impl CopyJob<'_> {
-    /// Hashes on a second thread while this one copies. Each thread reads the file itself, and the
-    /// slower one hits the page cache.
-    fn copy_and_hash(&self) -> Result<[u8; DIGEST_BYTES as usize], Error> {
-        thread::scope(|scope| {
-            let hashing = scope.spawn(|| {
-                snapshot_file::digest(self.source, self.from, self.body, |_| {
-                    self.interrupt.check()
-                })
-            });
-            let result = self.copy();
-            let hash = hashing
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            result.and(hash)
-        })
-    }
-
-    fn copy(&self) -> Result<(), Error> {
-        let write_behind = WriteBehind::new(Arc::clone(self.target));
-        let mut write_behind = write_behind.map_err(Error::file("write", self.to))?;
-        snapshot_file::each_chunk(self.source, self.from, self.body, |offset, chunk| {
-            self.target
-                .write_all_at(chunk, offset)
-                .map_err(Error::file("write", self.to))?;
-            let done = offset + chunk.len() as u64;
-            write_behind.on_progress(done);
-            self.progress.reached(done)
-        })?;
-        write_behind.finish().map_err(Error::file("sync", self.to))
     }
 }

@@ -55,13 +55,7 @@ pub(crate) fn rewrite(
     change: &Change<'_>,
     interrupt: &Interrupt,
 ) -> Result<Membership, Error> {
-    let database = Database::open(fs.clone(), path, None);
-    let needs_defrag = match database.and_then(|it| pages::check_pages(&it, false, interrupt)) {
-        Ok(found) if change.is_verified || found.errors.is_empty() => found.needs_defrag(),
-        Ok(found) => return Err(Error::Integrity(found.errors)),
-        Err(_) if change.is_verified => false,
-        Err(error) => return Err(error),
-    };
+    let needs_defrag = inspect(fs, path, change.is_verified, interrupt)?;
     let options = bbolt::Options {
         append_only: true,
         ..bbolt::Options::default()
@@ -96,6 +90,31 @@ pub(crate) fn rewrite(
         tracing::warn!(%error, "etcd needs a defrag first; run 'etcdutl defrag' on the restored directory");
     }
     Ok(membership)
+}
+
+/// Returns whether etcd could panic on the database. Fails if its pages are corrupt, unless it is a
+/// verified copy of what a server sent.
+fn inspect(
+    fs: &Arc<dyn Fs>,
+    path: &Path,
+    is_verified: bool,
+    interrupt: &Interrupt,
+) -> Result<bool, Error> {
+    let database = Database::open(fs.clone(), path, None);
+    let check = |database: Database| pages::check_pages(&database, false, interrupt);
+    if is_verified {
+        // Only the branches matter then, which saves a second pass over the file.
+        let suspect = database
+            .ok()
+            .filter(|it| it.tx.has_single_child_branch().unwrap_or(true));
+        let found = suspect.and_then(|database| check(database).ok());
+        return Ok(found.is_some_and(|found| found.needs_defrag()));
+    }
+    let found = check(database?)?;
+    if !found.errors.is_empty() {
+        return Err(Error::Integrity(found.errors));
+    }
+    Ok(found.needs_defrag())
 }
 
 /// Writes the records of the new membership, and returns it.

@@ -9,8 +9,11 @@
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+use disk::{OpenOptions, WriteBehind};
 
 use crate::defrag_tracker::DefragTracker;
 use crate::shared::BackendState;
@@ -22,8 +25,8 @@ const PUTS_PER_STEP: usize = 10_000;
 /// Number of bytes by which one commit of the copy gains on the writers. Bounds how long a step
 /// occupies the disk.
 const BYTES_PER_STEP: usize = 4 << 20;
-/// Number of bytes read from the old file before its mapped pages are released to the OS.
-const RELEASE_INTERVAL_BYTES: u64 = 64 << 20;
+/// Number of bytes copied before the mapped pages of both files are released to the OS.
+const RELEASE_INTERVAL_BYTES: u64 = 32 << 20;
 const FILL_PERCENT: f64 = 0.9;
 /// Maximum number of stale keys left to copy while commits are suspended.
 const MAX_FINAL_STALE_KEYS: usize = 1000;
@@ -184,9 +187,17 @@ fn rewrite(
         let appended = with_tracker(shared, |tracker| tracker.appended());
         check_room(shared, mode, appended.bytes as u64)
     };
+    let failed = |error| Error::io(path, error);
+    let mut write_behind = write_behind(shared, path, mode).map_err(failed)?;
     while copy.step()? {
+        if let Some(write_behind) = &mut write_behind {
+            write_behind.on_progress(copy.copied);
+        }
         check(copy.copied)?;
     }
+    write_behind
+        .map_or(Ok(()), WriteBehind::finish)
+        .map_err(failed)?;
     check_alive(shared)?;
     let mut previous = usize::MAX;
     for _ in 0..MAX_CATCH_UP_PASSES {
@@ -208,6 +219,16 @@ fn rewrite(
     Err(Error::Rewrite(
         "a snapshot, a backup or another reader would keep the old file on the disk",
     ))
+}
+
+/// Starts the thread that keeps the disk busy during a tool's copy. A member's commits write their own
+/// pages back, in chunks that its WAL can wait for.
+fn write_behind(shared: &BackendState, path: &Path, mode: Mode) -> io::Result<Option<WriteBehind>> {
+    let options = &shared.config.bbolt;
+    if mode != Mode::Offline || options.no_sync || options.writeback_chunk_bytes.is_some() {
+        return Ok(None);
+    }
+    WriteBehind::new(shared.fs.open(path, OpenOptions::write())?).map(Some)
 }
 
 /// Fails if the backend has failed, is closing or is about to be replaced: a new file would be
@@ -253,6 +274,7 @@ impl Copier<'_> {
         let more = self.copy_batch(&source, budget)?;
         if before / RELEASE_INTERVAL_BYTES != self.copied / RELEASE_INTERVAL_BYTES {
             source.release_memory();
+            self.target.read()?.release_memory();
         }
         if more {
             with_tracker(self.shared, |tracker| {

@@ -325,7 +325,10 @@ impl DbInner {
         // SAFETY: `read_meta` has compared the high-water mark with the length of the file, and
         // nothing writes to it without the writer, which this function borrows.
         let space = unsafe { Space::new(&map, meta.page_size, meta.high_water, None) };
-        let inventory = walk::inventory(space.with_checked_reads(self.options.checks_scan), &meta)?;
+        let space = space
+            .with_checked_reads(self.options.checks_scan)
+            .with_releases(self.options.checks_scan);
+        let inventory = walk::inventory(space, &meta)?;
         writer.freelist = inventory.freelist;
         writer.freelist_page = inventory.freelist_page;
         writer.is_scanned = true;

@@ -67,12 +67,14 @@ fn commit_repairs_the_single_child_branches_on_its_path() {
         );
         assert_eq!(before.check(), []);
         assert_eq!(before.check_strictly(), found.single_child_branches);
+        assert!(before.has_single_child_branch().unwrap());
 
         let mut tx = db.write().unwrap();
         let mut bucket = tx.bucket(b"key").unwrap().unwrap();
         bucket.put(&key(0), b"value").unwrap();
         tx.commit().unwrap();
         let after = db.read().unwrap();
+        assert!(!after.has_single_child_branch().unwrap());
         assert_valid(&after);
         assert_eq!(content(&after).unwrap(), content(&before).unwrap());
     }

@@ -7,3 +7,4 @@ pub(crate) mod manual;
 mod package;
 mod profiles;
 mod runner;
+mod tool_memory;
