@@ -28,7 +28,8 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 pub struct SnapshotToSend {
     /// A `MsgSnap` with the position of `database` and the conf state at that position.
     pub message: Message,
-    /// The database file, whose consistent index is the snapshot index. Read on a blocking thread.
+    /// The database file, whose consistent index is the snapshot index. Read on a blocking thread. Each
+    /// read is sent at once. After an error, also in place of the end, the receiver discards the file.
     pub database: Box<dyn Read + Send>,
     /// The length of `database` in bytes. The transfer fails if the actual length differs.
     pub length: u64,
@@ -178,7 +179,10 @@ fn stream_database(
     while remaining > 0 {
         let mut chunk =
             BytesMut::zeroed(CHUNK_BYTES.min(usize::try_from(remaining).unwrap_or(CHUNK_BYTES)));
-        database.read_exact(&mut chunk)?;
+        match database.read(&mut chunk)? {
+            0 => return Err(io::Error::other("the database is shorter than announced")),
+            read => chunk.truncate(read),
+        }
         remaining -= chunk.len() as u64;
         send(chunk.freeze())?;
     }

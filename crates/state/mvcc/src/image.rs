@@ -1,7 +1,8 @@
 //! Verification of database images. The receiver of a snapshot trusts every record in it, so
-//! corruption must be detected before it is sent.
+//! corruption must be detected before the transfer ends.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use backend::{Bucket, SnapshotImage, View};
 
@@ -76,8 +77,8 @@ pub(crate) struct ScanState<'v> {
 /// A point-in-time copy of the database.
 #[derive(Debug)]
 pub struct Image {
-    /// The contents of the database file.
-    pub bytes: SnapshotImage,
+    /// The contents of the database file, which another thread may send during the verification.
+    pub bytes: Arc<SnapshotImage>,
     /// The epoch of the index that describes the image's records.
     epoch: u64,
 }
@@ -90,15 +91,13 @@ impl Verifier<'_> {
     /// Returns an unverified image of the current database.
     pub fn image(self) -> Result<Image, Error> {
         let epoch = self.0.read().epoch;
-        let bytes = self.0.backend().snapshot()?;
+        let bytes = Arc::new(self.0.backend().snapshot()?);
         Ok(Image { bytes, epoch })
     }
 
-    /// Returns an image of the current database that has passed [`Verifier::check_image`].
-    pub fn verified_image(self) -> Result<SnapshotImage, Error> {
-        let image = self.image()?;
-        self.check_image(&image, &|_| true)?;
-        Ok(image.bytes)
+    /// Runs [`Verifier::check_image`] on an image of the current database.
+    pub fn check_database(self, should_continue: ShouldContinue<'_>) -> Result<(), Error> {
+        self.check_image(&self.image()?, should_continue)
     }
 
     /// Returns an image of the current database, and a list that includes all its corrupt records.
@@ -109,7 +108,7 @@ impl Verifier<'_> {
     pub fn image_with_corrupt_records(
         self,
         prepare: impl FnOnce(&mut CorruptList),
-    ) -> Result<(SnapshotImage, CorruptList), Error> {
+    ) -> Result<(Arc<SnapshotImage>, CorruptList), Error> {
         let changes = self.0.corruption().changes();
         let mut list = self.0.corruption().review()?;
         prepare(&mut list);

@@ -182,7 +182,7 @@ impl Verifier<'_> {
         if is_inconsistent && !pass.is_conclusive {
             pass.is_conclusive = true;
             // Only a comparison against one consistent image is conclusive.
-            self.check_image(&self.image()?, &|_| should_continue())?;
+            self.check_database(&|_| should_continue())?;
         }
         Ok(is_complete)
     }

@@ -112,7 +112,7 @@ fn list_at_a_revision_is_stable_under_concurrent_writes() {
         let stop = stop.clone();
         move || {
             while !stop.load(Ordering::Relaxed) {
-                store.verifier().verified_image().unwrap();
+                store.verifier().check_database(&|_| true).unwrap();
             }
         }
     });

@@ -7,6 +7,7 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -15,7 +16,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::real::SharedFile;
 use crate::recent::RecentRanges;
-use crate::residency::{self, Residency};
+use crate::residency::{self, CachedWindow, Residency};
 
 /// A shared read-only mapping of a file.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub struct Map {
     /// unused.
     pub(crate) file: Arc<SharedFile>,
     requested: RecentRanges,
-    residency: Residency,
+    pub(crate) residency: Residency,
     /// Number of live [`KernelReadAhead`] values.
     kernel_users: Mutex<usize>,
     is_kernel_reading_ahead: AtomicBool,
@@ -133,8 +134,15 @@ impl Map {
     /// Releases the resident pages to the OS. They remain readable, and are faulted in again on
     /// access. Use this when reading a file that is larger than the available memory.
     pub fn release(&self) {
-        for start in (0..self.len()).step_by(RELEASE_CHUNK_BYTES) {
-            let len = RELEASE_CHUNK_BYTES.min(self.len() - start);
+        self.release_range(0..u64::MAX);
+    }
+
+    /// Like [`Map::release`], for a range that starts at a page boundary.
+    pub fn release_range(&self, offsets: Range<u64>) {
+        let clamp = |offset: u64| offset.min(self.len() as u64) as usize;
+        let end = clamp(offsets.end);
+        for start in (clamp(offsets.start)..end).step_by(RELEASE_CHUNK_BYTES) {
+            let len = RELEASE_CHUNK_BYTES.min(end - start);
             // SAFETY: the range lies inside the mapping, which lives as long as `self`. The mapping
             // is shared and read-only, so the file holds all of its bytes and later reads return
             // the same data.
@@ -236,7 +244,10 @@ impl Map {
         let read = || {
             let offsets = || next.fetch_add(PREFETCH_CHUNK_BYTES, Ordering::Relaxed);
             for offset in std::iter::repeat_with(offsets).take_while(|offset| *offset < len) {
-                let _ = self.read(offset, PREFETCH_CHUNK_BYTES.min(len - offset));
+                let bytes = PREFETCH_CHUNK_BYTES.min(len - offset);
+                if !CachedWindow::default().has(self, offset, bytes) {
+                    let _ = self.read(offset, bytes);
+                }
             }
         };
         std::thread::scope(|scope| {

@@ -112,6 +112,20 @@ fn id_of(metadata: &fs::Metadata) -> FileId {
     }
 }
 
+impl RealFile {
+    /// Calls `sync_file_range`.
+    fn sync_range(&self, offset: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
+        let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        // SAFETY: the descriptor is open for as long as `self` lives; no memory is passed.
+        match unsafe { libc::sync_file_range(self.0.as_raw_fd(), offset, len, flags) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+}
+
 impl File for RealFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         loop {
@@ -135,16 +149,11 @@ impl File for RealFile {
     }
 
     fn write_back(&self, offset: u64, len: u64) -> io::Result<()> {
-        let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) else {
-            return Err(io::ErrorKind::InvalidInput.into());
-        };
-        write_back_with(|flags| {
-            // SAFETY: the descriptor is open for as long as `self` lives; no memory is passed.
-            match unsafe { libc::sync_file_range(self.0.as_raw_fd(), offset, len, flags) } {
-                0 => Ok(()),
-                _ => Err(io::Error::last_os_error()),
-            }
-        })
+        write_back_with(|flags| self.sync_range(offset, len, flags))
+    }
+
+    fn start_write_back(&self, offset: u64, len: u64) {
+        let _ = self.sync_range(offset, len, libc::SYNC_FILE_RANGE_WRITE);
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use go_compat::Hex;
 use http::{Method, Request, StatusCode};
 use http_body::Body as HttpBody;
+use tokio::sync::mpsc;
 
 use super::listen::Handler as _;
 use super::raft::next_data;
@@ -15,8 +16,10 @@ use crate::codec::{CodecError, MAX_SNAPSHOT_MESSAGE_BYTES, decode_message};
 use crate::shared::type_name;
 use crate::{BoxError, SnapshotFile, headers};
 
-/// Number of bytes buffered before each write to disk.
-const WRITE_CHUNK_BYTES: usize = 1 << 20;
+/// Number of bytes in each write to disk. Writes that are aligned to it cost the least CPU time.
+const WRITE_CHUNK_BYTES: usize = 512 << 10;
+/// Maximum number of chunks queued between the connection and the writer thread.
+const MAX_QUEUED_CHUNKS: usize = 4;
 
 impl PeerServer {
     pub(super) async fn snapshot<B>(&self, request: Request<B>) -> Reply
@@ -147,7 +150,7 @@ impl PeerServer {
         index: u64,
         context: Bytes,
         rest: Bytes,
-        mut body: B,
+        body: B,
     ) -> Result<u64, BoxError>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin,
@@ -160,23 +163,54 @@ impl PeerServer {
         let shared = self.members.shared_arc();
         let mut file = blocking(move || shared.receive_snapshot(index)).await?;
         file.set_context(context);
-        let mut chunk = BytesMut::from(rest.as_ref());
-        while let Some(data) = next_data(&mut body, self.read_timeout()).await? {
-            chunk.extend_from_slice(&data);
-            if chunk.len() >= WRITE_CHUNK_BYTES {
-                file = write(file, chunk.split().freeze()).await?;
-            }
-        }
-        let file = write(file, chunk.freeze()).await?;
+        let (chunks, queued) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        let writing = crate::runtime::on_thread(move || write(file, queued))?;
+        let received = forward(rest, body, self.read_timeout(), chunks).await;
+        // A failed write is the cause if the queue has closed.
+        let file = writing.await??;
+        received?;
         blocking(move || file.finish()).await
     }
 }
 
-async fn write(
+/// Passes `data` and the remainder of the body on in chunks.
+async fn forward<B>(
+    mut data: Bytes,
+    mut body: B,
+    timeout: Duration,
+    chunks: mpsc::Sender<Vec<u8>>,
+) -> Result<(), BoxError>
+where
+    B: HttpBody<Data = Bytes> + Unpin,
+    B::Error: std::fmt::Display,
+{
+    loop {
+        let mut chunk = Vec::with_capacity(WRITE_CHUNK_BYTES);
+        while chunk.len() < WRITE_CHUNK_BYTES {
+            if data.is_empty() {
+                // The connection reuses its buffer only if no part of it is still held.
+                drop(data);
+                data = match next_data(&mut body, timeout).await? {
+                    Some(data) => data,
+                    None => return Ok(chunks.send(chunk).await?),
+                };
+            }
+            let length = data.len().min(WRITE_CHUNK_BYTES - chunk.len());
+            chunk.extend_from_slice(&data.split_to(length));
+        }
+        chunks.send(chunk).await?;
+    }
+}
+
+/// Writes chunks until their queue closes. Blocks.
+fn write(
     mut file: Box<dyn SnapshotFile>,
-    bytes: Bytes,
+    mut chunks: mpsc::Receiver<Vec<u8>>,
 ) -> Result<Box<dyn SnapshotFile>, BoxError> {
-    blocking(move || file.write(&bytes).map(|()| file)).await
+    while let Some(chunk) = chunks.blocking_recv() {
+        file.write(&chunk)?;
+    }
+    Ok(file)
 }
 
 /// Runs `work` on another thread.

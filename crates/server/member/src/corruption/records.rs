@@ -1,6 +1,7 @@
 //! Corrupt records: their review, and what reads, apply and snapshots do while they are unrepaired.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use backend::SnapshotImage;
@@ -106,7 +107,7 @@ pub(crate) fn may_fail_entry(member: &Member, index: u64) -> bool {
 /// Takes an image, and encodes the list of its corrupt records. Blocks.
 pub(crate) fn image_with_corrupt_records(
     member: &Member,
-) -> Result<(SnapshotImage, Bytes), Box<dyn Error>> {
+) -> Result<(Arc<SnapshotImage>, Bytes), Box<dyn Error>> {
     let complete = |list: &mut mvcc::CorruptList| add_leases(member, list);
     let (image, list) = member
         .store

@@ -2,11 +2,10 @@
 //! snapshot. A rejected transfer changes nothing, and the leader sends another one.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::{Bucket, SnapshotImage, View};
+use backend::{Bucket, SnapshotImage};
 use bootstrap::DataDir;
 use bytes::Bytes;
 use disk::Fs;
@@ -15,9 +14,6 @@ use mvcc::CorruptList;
 use peer_transport::BoxError;
 use primitives::Mutex;
 use wal::snap::{DbReceiver, Snapshotter};
-
-/// Bytes of a database that the validation reads before it releases the mapped memory.
-const MAX_MAPPED_BYTES: usize = 64 << 20;
 
 /// Stores incoming databases.
 #[derive(Clone)]
@@ -131,40 +127,20 @@ fn validate(
         .with_checked_reads();
     let mut leases = Vec::new();
     for bucket in Bucket::ALL {
-        walk(&view, bucket, &mut |key, value| {
+        // In file order, a database that exceeds the page cache is read sequentially.
+        view.chunks(bucket, 1)?.try_for_each(0, |key, value| {
             if bucket == Bucket::Key && !listed.contains(key) {
                 mvcc::Revision::parse(key)?;
                 mvcc::parse_record(value)?;
             } else if bucket == Bucket::Lease {
                 leases.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             }
-            Ok(())
+            Ok::<_, mvcc::Error>(())
         })?;
     }
     lease::Lessor::new(0).recover_records(leases)?;
     Membership::load(settings, &view)?;
     Ok(view.position().map_or(0, |position| position.index))
-}
-
-type Check<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), mvcc::Error>;
-
-fn walk(view: &View, bucket: Bucket, check: Check<'_>) -> Result<(), mvcc::Error> {
-    let mut result = Ok(());
-    let mut mapped = 0;
-    view.for_each(bucket, b"", None, &mut |key, value| {
-        mapped += value.len();
-        if mapped >= MAX_MAPPED_BYTES {
-            mapped = 0;
-            view.release_memory();
-        }
-        result = check(key, value);
-        if result.is_ok() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    })?;
-    result
 }
 
 #[cfg(test)]

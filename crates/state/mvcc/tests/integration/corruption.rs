@@ -40,11 +40,11 @@ fn image_with_corrupt_record_fails_verification() {
         member.put("key-c", "2");
         member.delete("key-c", "");
         member.compact(3).unwrap();
-        assert!(member.store.verifier().verified_image().is_ok());
+        assert!(member.store.verifier().check_database(&|_| true).is_ok());
         drop(member);
         let member = Member::open(dir.path());
         corrupt_file(dir.path(), from, to);
-        let image = member.store.verifier().verified_image().map(drop);
+        let image = member.store.verifier().check_database(&|_| true);
         assert!(matches!(image, Err(Error::CorruptRecord(_))), "{from:?}");
         assert!(member.store.corruption().exists());
     }
@@ -67,7 +67,7 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
         drop(member);
         let member = Member::open(dirs[0].path());
         corrupt_file(dirs[0].path(), &from, &to);
-        assert!(member.store.verifier().verified_image().is_err());
+        assert!(member.store.verifier().check_database(&|_| true).is_err());
         let known_corrupt = member.store.corruption().review().unwrap();
         drop(member);
 
@@ -77,7 +77,7 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
         };
         let member = Member::open_with(real(), dirs[0].path(), config);
         assert!(
-            member.store.verifier().verified_image().is_err(),
+            member.store.verifier().check_database(&|_| true).is_err(),
             "{from:?}"
         );
         for record in member.store.corruption().review().unwrap().records {
@@ -113,7 +113,10 @@ fn a_corrupt_record_is_not_accepted_after_a_restart_and_is_repaired_by_a_matchin
         let mut member = member;
         member.compact(6).unwrap();
         assert_eq!(member.store.corruption().review().unwrap().records, []);
-        assert!(member.store.verifier().verified_image().is_ok(), "{from:?}");
+        assert!(
+            member.store.verifier().check_database(&|_| true).is_ok(),
+            "{from:?}"
+        );
     }
 }
 
@@ -132,7 +135,7 @@ fn a_repair_does_not_bring_back_a_compacted_record() {
     let last = member.put("b", "1");
     member.backend.flush().unwrap();
     corrupt_file(dir.path(), b"value", b"v4lue");
-    assert!(member.store.verifier().verified_image().is_err());
+    assert!(member.store.verifier().check_database(&|_| true).is_err());
     let record = member
         .store
         .corruption()
@@ -155,7 +158,7 @@ fn an_image_never_lists_a_corrupt_record_that_a_compaction_has_deleted() {
     member.backend.flush().unwrap();
     corrupt_file(dir.path(), b"value", b"v4lue");
     let store = Arc::clone(&member.store);
-    assert!(store.verifier().verified_image().is_err());
+    assert!(store.verifier().check_database(&|_| true).is_err());
     let listed = || {
         store
             .verifier()

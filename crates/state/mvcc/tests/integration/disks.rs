@@ -58,7 +58,7 @@ fn maintenance_fails_on_an_unreadable_page_and_the_process_survives() {
         member
             .store
             .verifier()
-            .verified_image()
+            .check_database(&|_| true)
             .unwrap_err()
             .to_string(),
     ] {

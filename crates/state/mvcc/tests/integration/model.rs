@@ -477,8 +477,8 @@ proptest! {
         }
         let live = world.model.keys(b"\0", b"\0", i64::MAX).len();
         prop_assert_eq!(world.member().store.stats().keys, live);
-        prop_assert!(world.member().store.verifier().verified_image().is_ok());
+        prop_assert!(world.member().store.verifier().check_database(&|_| true).is_ok());
         world.reopen();
-        prop_assert!(world.member().store.verifier().verified_image().is_ok());
+        prop_assert!(world.member().store.verifier().check_database(&|_| true).is_ok());
     }
 }

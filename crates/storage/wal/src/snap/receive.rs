@@ -10,8 +10,9 @@ use disk::{File, Fs, OpenOptions};
 use crate::error::WithPath;
 use crate::{Error, Observer};
 
-/// Number of bytes written back to the disk at a time. A WAL sync waits for at most one such chunk.
-const WRITEBACK_CHUNK_BYTES: u64 = 1 << 20;
+/// Number of bytes written back to the disk in one request. Two requests are in flight, so that the
+/// disk never waits for the next one. A WAL sync queues behind no more than those.
+const WRITEBACK_CHUNK_BYTES: u64 = 512 << 10;
 
 /// Counter that gives concurrent transfers distinct file names.
 static NEXT_TRANSFER_ID: AtomicU64 = AtomicU64::new(0);
@@ -25,8 +26,8 @@ pub struct DbReceiver {
     temporary: PathBuf,
     target: PathBuf,
     written: u64,
-    /// Number of bytes already written back to the disk.
-    written_back: u64,
+    /// Number of bytes whose writeback has started.
+    started: u64,
     start: Instant,
     observer: Arc<dyn Observer>,
     finished: bool,
@@ -60,7 +61,7 @@ impl DbReceiver {
             temporary,
             target,
             written: 0,
-            written_back: 0,
+            started: 0,
             start,
             observer,
             finished: false,
@@ -73,12 +74,16 @@ impl DbReceiver {
             .write_all_at(bytes, self.written)
             .at(&self.temporary)?;
         self.written += bytes.len() as u64;
-        if self.written - self.written_back >= WRITEBACK_CHUNK_BYTES {
-            // An error reported here is not reported again by the sync.
+        while self.written - self.started >= WRITEBACK_CHUNK_BYTES {
             self.file
-                .write_back(self.written_back, self.written - self.written_back)
-                .at(&self.temporary)?;
-            self.written_back = self.written;
+                .start_write_back(self.started, WRITEBACK_CHUNK_BYTES);
+            if let Some(previous) = self.started.checked_sub(WRITEBACK_CHUNK_BYTES) {
+                // An error reported here is not reported again by the sync.
+                self.file
+                    .write_back(previous, WRITEBACK_CHUNK_BYTES)
+                    .at(&self.temporary)?;
+            }
+            self.started += WRITEBACK_CHUNK_BYTES;
         }
         Ok(())
     }
