@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, Request};
+use in_flight::InFlight;
 use member_api::method::{Kind, Method};
 use metrics::Metrics;
 use net::Incoming;
@@ -20,6 +22,7 @@ use tonic::{Code, Status};
 use super::ResponseFuture;
 use super::body::ResponseBody;
 use super::call::Call;
+use super::chunks::Chunks;
 use super::content_type::ResponseType;
 use super::frame;
 use super::outbox::Outbox;
@@ -29,6 +32,10 @@ pub use budget::ListBudget;
 
 /// A response of more bytes than this is never queued ahead of another one.
 const LARGE_MESSAGE_BYTES: usize = 64 << 10;
+/// Maximum size of a unary response that is copied behind its frame header.
+const MAX_COPIED_BYTES: usize = 1 << 20;
+/// The part of a larger response that is copied, with the header. It fills whole HTTP/2 frames.
+const FIRST_CHUNK_BYTES: usize = 128 << 10;
 
 /// A handler for undecoded client API calls.
 pub trait Relay: Send + Sync + 'static {
@@ -191,12 +198,12 @@ impl<R: Relay> RelayServer<R> {
             };
             frame::check_sendable(response.len())?;
             tally.sent(response.len());
-            let message = framed(&response);
-            Ok(ResponseBody::message(if is_list {
-                budget.charge(message)
+            let count = |bytes| if is_list { budget.charge(bytes) } else { bytes };
+            Ok(if response.len() > MAX_COPIED_BYTES {
+                large_body(count(response))
             } else {
-                message
-            }))
+                ResponseBody::message(count(framed(response.len(), &response)))
+            })
         };
         finish(with_timeout(info.timeout, work).await, tally)
     }
@@ -247,9 +254,40 @@ fn split(call: Call, remote: Option<SocketAddr>) -> (CallInfo, frame::Messages) 
     (info, messages)
 }
 
-fn framed(message: &[u8]) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(frame::HEADER_BYTES + message.len());
-    frame::put_header(&mut buffer, message.len());
-    buffer.extend_from_slice(message);
-    buffer.freeze()
+/// Returns the frame header of a message of `length` bytes, followed by its `first` bytes.
+fn framed(length: usize, first: &[u8]) -> Bytes {
+    [&frame::header(length), first].concat().into()
+}
+
+/// Returns the body for a message of more than [`MAX_COPIED_BYTES`], which shares most of it.
+fn large_body(mut message: Bytes) -> ResponseBody {
+    let length = message.len();
+    let first = message.split_to(FIRST_CHUNK_BYTES - frame::HEADER_BYTES);
+    let first = stream::iter([Ok((framed(length, &first), true))]);
+    // The transport counts a chunk only once it has taken it.
+    let charge = InFlight::responses().charge(length);
+    let rest = stream::once(async move {
+        drop(charge);
+        Ok((message, false))
+    });
+    ResponseBody::chunks(Chunks::from_stream(first.chain(rest).boxed()))
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn large_response_is_framed_without_a_copy() {
+        let message = Bytes::from_iter((0..=MAX_COPIED_BYTES).map(|at| (at % 251) as u8));
+        let mut body = large_body(message.clone());
+        let mut next = async || body.frame().await.unwrap().unwrap();
+        let first = next().await.into_data().unwrap();
+        let rest = next().await.into_data().unwrap();
+        assert_eq!(next().await.into_trailers().unwrap()["grpc-status"], "0");
+        assert_eq!(rest.as_ptr_range().end, message.as_ptr_range().end);
+        assert!([first, rest].concat() == framed(message.len(), &message));
+    }
 }
