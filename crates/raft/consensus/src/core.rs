@@ -128,6 +128,8 @@ pub struct Core {
     responses: Responses,
     window: Window,
     read_backs: ReadBacks,
+    /// The index up to which every member has the log, according to the last heartbeat.
+    announced_replicated: u64,
 
     // The membership.
     /// Index of the last applied conf change, or of the snapshot that set the current
@@ -184,6 +186,7 @@ impl Core {
             ),
             durability: Durability::new(epoch, hard_state),
             completeness,
+            announced_replicated: 0,
             responses: Responses::default(),
             window: Window::new(
                 start.applied,
@@ -609,6 +612,7 @@ impl Core {
             }
             self.mark_vote_request(&mut message);
             self.mark_early_request(&mut message);
+            self.mark_heartbeat(&mut message);
             if message.get_msg_type() == eraftpb::MessageType::MsgAppendResponse && !message.reject
             {
                 self.completeness.acknowledged(message.term);

@@ -1,7 +1,9 @@
 //! Log compaction, and the entries that are kept for lagging members.
 //!
 //! The log keeps `Config::catchup_entries` applied entries. Its *tail* is the part that stays in memory:
-//! the newest `Config::catchup_bytes`. Followers keep one too, because each may be the next leader.
+//! the entries that some member still lacks, up to `Config::catchup_bytes`. Followers keep one too,
+//! because each may be the next leader. A heartbeat's `index` tells them up to where all members
+//! have the log. etcd ignores that field and sends 0, so its followers keep the longest tail.
 //!
 //! Earlier entries are *evicted*, and read back from the WAL when they are needed. A member whose
 //! apply is slow or paused therefore keeps acknowledging appends, and only its WAL grows.
@@ -9,7 +11,7 @@
 use std::time::Duration;
 
 use api::raftpb::Message;
-use raft::{ProgressState, StateRole};
+use raft::{ProgressState, StateRole, eraftpb};
 
 use super::Core;
 
@@ -17,8 +19,9 @@ use super::Core;
 const RETENTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// Number of consecutive snapshots for which the entries after the first one are kept.
 const MAX_OVERLAPPING_SNAPSHOTS: u32 = 4;
-/// Size of the applied entries that a member without peers keeps in memory, in bytes.
-const SINGLE_MEMBER_TAIL_BYTES: usize = 4 << 20;
+/// Entries that all members have may use this fraction of the tail's limit. They spare a new member
+/// of a young cluster the reads from the WAL.
+const REPLICATED_TAIL_DIVISOR: usize = 256;
 
 /// The entries that are kept for a follower until it has caught up after a snapshot. Without them,
 /// each snapshot over a thin link would be out of date on arrival.
@@ -42,16 +45,32 @@ impl Core {
         self.node.mut_store().compact(index);
     }
 
-    /// Evicts the committed entries that do not fit into the tail.
+    /// Evicts the committed entries that do not fit into the tail, or that no member needs.
     pub(super) fn evict(&mut self) {
         let committable = self.committable();
         let max_bytes = self.config.catchup_bytes;
         self.node.mut_store().evict(committable, max_bytes);
-        if self.log_bytes() > SINGLE_MEMBER_TAIL_BYTES && self.is_single_member() {
-            let applied = self.window.applied().min(committable);
-            self.node
-                .mut_store()
-                .evict(applied, SINGLE_MEMBER_TAIL_BYTES);
+        let applied = self.window.applied().min(committable);
+        let unneeded = applied.min(self.replicated_index());
+        let spare_bytes = max_bytes / REPLICATED_TAIL_DIVISOR;
+        self.node.mut_store().evict(unneeded, spare_bytes);
+    }
+
+    /// Returns the index up to which every member, including the learners, is known to have the log.
+    /// If it is too high, entries are merely read back from the WAL.
+    fn replicated_index(&self) -> u64 {
+        let raft = &self.node.raft;
+        if raft.state != StateRole::Leader {
+            return self.announced_replicated;
+        }
+        let matched = raft.prs().iter().map(|(_, progress)| progress.matched);
+        matched.min().unwrap_or(0)
+    }
+
+    /// Announces [`Self::replicated_index`] if `message` is a heartbeat.
+    pub(super) fn mark_heartbeat(&self, message: &mut eraftpb::Message) {
+        if message.get_msg_type() == eraftpb::MessageType::MsgHeartbeat {
+            message.index = self.replicated_index();
         }
     }
 

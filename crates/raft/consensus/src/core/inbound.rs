@@ -42,6 +42,7 @@ impl Core {
             }
             Type::MsgHeartbeat if message.term >= self.node.raft.term => {
                 self.check_heartbeat(&message)?;
+                self.announced_replicated = message.index;
             }
             Type::MsgSnapshot if message.term >= self.node.raft.term => {
                 self.check_snapshot(&message)?;

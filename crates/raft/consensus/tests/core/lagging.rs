@@ -108,7 +108,7 @@ fn large_tail() -> Config {
 }
 
 #[test]
-fn leader_keeps_a_bounded_tail_only_if_it_has_peers() {
+fn leader_keeps_a_bounded_tail_only_for_a_member_that_lacks_it() {
     let data = bytes::Bytes::from(vec![0; MIB]);
     let mut single = Core::new(large_tail(), start(members(&[1], &[])), 1).unwrap();
     single.campaign();
@@ -121,11 +121,18 @@ fn leader_keeps_a_bounded_tail_only_if_it_has_peers() {
         }
         let last = core.last_position().index;
         acknowledge(&mut core, 2, last);
-        acknowledge(&mut core, 3, last);
         settle(&mut core);
     }
-    assert_eq!(core.log_bytes() / MIB, 20);
-    assert_eq!(single.log_bytes() / MIB, 3);
+    assert_eq!((core.log_bytes() / MIB, single.log_bytes()), (20, 0));
+
+    let replicated = core.last_position().index - 5;
+    acknowledge(&mut core, 3, replicated);
+    core.tick();
+    let out = core.poll();
+    assert_eq!(core.log_bytes() / MIB, 5);
+    let heartbeats = of_kind(&out, MessageType::MsgHeartbeat);
+    let announced: Vec<_> = heartbeats.iter().map(|it| it.index).collect();
+    assert_eq!(announced, [replicated; 2]);
 }
 
 #[test]
@@ -333,6 +340,15 @@ fn follower_keeps_a_tail_that_is_bounded_in_bytes_and_in_entries() {
     };
     assert_eq!(follow(10..100, MIB), 20);
     assert!((50..=60).contains(&follow(100..300, MIB / 8)));
+
+    // A leader that runs etcd announces nothing.
+    let all = core.log_bytes() / (MIB / 8);
+    for (index, kept) in [(0, all), (293, 7), (1000, 0)] {
+        let heartbeat = message(MessageType::MsgHeartbeat, 2, 2);
+        core.step(Message { index, ..heartbeat }).unwrap();
+        settle(&mut core);
+        assert_eq!(core.log_bytes() / (MIB / 8), kept);
+    }
 }
 
 #[test]
