@@ -145,7 +145,11 @@ fn publishes_attributes(entry: &Entry) -> bool {
 
 /// Makes `member` the only member in the copied database.
 fn reset_membership(fs: &Arc<dyn Fs>, dirs: &DataDir, member: &Member) -> Result<(), Error> {
-    let db = bbolt::Db::open(fs.clone(), &dirs.db(), bbolt::Options::default())?;
+    let options = bbolt::Options {
+        checks_scan: true,
+        ..bbolt::Options::default()
+    };
+    let db = bbolt::Db::open(fs.clone(), &dirs.db(), options)?;
     let mut tx = db.write()?;
     for bucket in [Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved] {
         let name = bucket.name().as_bytes();

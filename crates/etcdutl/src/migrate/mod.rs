@@ -58,6 +58,7 @@ pub fn migrate(
     files::must_exist(&path)?;
     let mut config = backend::Config::new(&path);
     config.bbolt.lock_timeout = timeout;
+    config.bbolt.checks_scan = true;
     files::log_opening(&path, timeout);
     let (backend, _writer) =
         backend::open(fs.clone(), config).map_err(files::cannot_open(&path))?;

@@ -117,12 +117,16 @@ impl Reader {
         };
         let mut after = BTreeMap::new();
         self.each_selected_key(to, since(to, from), &may_differ, progress, |kv| {
-            after.insert(kv.key.to_vec(), (kv.mod_revision, Digest::of(&[&kv.value])));
+            // A pair that was written before the first moment, and has outlived it, needs no hash.
+            let is_unchanged = (kv.mod_revision..=to.revision).contains(&from.revision);
+            let value = (!is_unchanged).then(|| Digest::of(&[&kv.value]));
+            after.insert(kv.key.to_vec(), (kv.mod_revision, value));
         })?;
         let mut differences = Vec::new();
         self.each_selected_key(from, since(from, to), &may_differ, progress, |mut kv| {
             let later = after.remove(&kv.key[..]);
-            if later.is_none_or(|(_, value)| value != Digest::of(&[&kv.value])) {
+            let differs = |value| value != Digest::of(&[&kv.value]);
+            if later.is_none_or(|(_, value)| value.is_some_and(differs)) {
                 if !with_values {
                     kv.value = bytes::Bytes::new();
                 }
