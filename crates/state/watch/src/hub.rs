@@ -335,6 +335,9 @@ fn read_history(shared: &HubState, jobs: &Receiver<CatchUp>) {
         // Unthrottled reads would starve writes of CPU.
         std::thread::sleep(if caught_up.failed {
             RETRY_DELAY
+        } else if shared.history().current_revision() == caught_up.upto {
+            // No write has competed with this read.
+            Duration::ZERO
         } else {
             // Revisions that match no watcher are neither encoded nor sent.
             let share = caught_up.delivered_bytes as f64 / caught_up.bytes.max(1) as f64;
