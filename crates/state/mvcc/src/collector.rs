@@ -122,7 +122,12 @@ impl<'c> Collector<'c> {
     /// Keeps only the best rows so far, and one more, which determines `more`.
     fn prune(&mut self) {
         let Query { epoch, options, .. } = self.query;
-        match rows::sort(self.store, epoch, self.values, &mut self.rows, options) {
+        // The next sort needs the values again.
+        let with_values = RangeOptions {
+            keys_only: false,
+            ..*options
+        };
+        match rows::sort(self.store, epoch, self.values, &mut self.rows, &with_values) {
             Ok(()) => self.rows.truncate(options.max_pairs() + 1),
             // The final sort reports the error, after it has registered all corrupt records.
             Err(_) => self.prune_at = None,
@@ -140,7 +145,7 @@ impl<'c> Collector<'c> {
         rows::sort(self.store, epoch, values, &mut self.rows, options)?;
         self.more = self.rows.len() > options.max_pairs();
         self.rows.truncate(options.max_pairs());
-        if options.keys_only && !options.needs_no_records() {
+        if options.keys_only && options.keeps_leases && options.sort_target != SortTarget::Value {
             self.rows = rows::with_leases_only(self.store, epoch, values, &self.rows)?;
         }
         Ok(())

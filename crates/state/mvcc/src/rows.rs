@@ -278,7 +278,8 @@ fn sort_by<T, K: Ord>(items: &mut [T], options: &RangeOptions, target: impl Fn(&
     }
 }
 
-/// Sorts rows by their values, which are compared in the mapped file instead of being loaded.
+/// Sorts rows by their values, which are compared in the mapped file instead of being loaded. With
+/// `keys_only` it also builds their pairs, which would otherwise need each record again.
 fn sort_by_value(
     store: &Store,
     epoch: u64,
@@ -288,8 +289,13 @@ fn sort_by_value(
 ) -> Result<(), Error> {
     let view = view_for(values, rows);
     let mut targets = Vec::with_capacity(rows.len());
-    each_stored(store, epoch, view.as_ref(), rows, |_, stored| {
-        targets.push(record::parse_with_value(stored)?.1);
+    let mut pairs = Vec::with_capacity(if options.keys_only { rows.len() } else { 0 });
+    each_stored(store, epoch, view.as_ref(), rows, |row, stored| {
+        let (fields, value) = record::parse_with_value(stored)?;
+        targets.push(value);
+        if options.keys_only {
+            pairs.push(with_lease_only(fields.key, row.meta, fields.lease));
+        }
         Ok(())
     })?;
     // Reversing both the input and the output keeps equal values in their order.
@@ -305,6 +311,9 @@ fn sort_by_value(
     let mut order = key_order::sorted(count as u32, |number| targets[index(number)]);
     if is_descending {
         order.reverse();
+    }
+    for (row, pair) in rows.iter_mut().zip(pairs) {
+        row.kv = Some(pair);
     }
     let take = |number| {
         let row = &mut rows[index(number)];

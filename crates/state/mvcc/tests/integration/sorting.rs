@@ -74,7 +74,7 @@ fn limited_sort_by_value_is_the_start_of_a_stable_sort() {
         member.end_entry();
     };
     put_all(&mut member, &pairs[500..]);
-    member.store.backend().flush().unwrap();
+    member.backend.flush().unwrap();
     drop(member);
     let mut member = Member::open(dir.path());
     put_all(&mut member, &pairs[..500]);
@@ -84,9 +84,10 @@ fn limited_sort_by_value_is_the_start_of_a_stable_sort() {
             SortOrder::Descend => b.1.cmp(&a.1),
             _ => a.1.cmp(&b.1),
         });
-        for limit in [1, 10, 200, 3000] {
+        for (limit, keys_only) in [(1, false), (10, true), (200, false), (3000, true)] {
             let options = RangeOptions {
                 limit: limit as i64,
+                keys_only,
                 sort_order,
                 sort_target: SortTarget::Value,
                 ..RangeOptions::default()
