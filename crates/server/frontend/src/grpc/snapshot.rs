@@ -30,9 +30,12 @@ const CHUNK_BYTES: usize = 32 * 1024;
 /// Alignment of a blob in its buffer. Some CPUs copy five times slower if the destination's page
 /// offset is a few bytes greater than the source's.
 const BLOB_ALIGNMENT: usize = 64;
-/// Maximum number of messages queued for a slow client. The reading thread blocks while the queue
-/// is full.
-const MAX_QUEUED_MESSAGES: usize = 16;
+/// Number of messages that the reading thread queues together. The frontend thread then wakes up and
+/// writes once for all of them.
+const BATCH_MESSAGES: usize = 8;
+/// Maximum number of batches queued for a slow client. The reading thread blocks while the queue is
+/// full.
+const MAX_QUEUED_BATCHES: usize = 2;
 /// Memory of one download: its queue and its threads.
 const DOWNLOAD_BYTES: usize = 1 << 20;
 /// The client for which all downloads reserve memory. Together they then get at most half of the
@@ -48,7 +51,7 @@ const REMAINING_FIELD: u32 = 2;
 const BLOB_FIELD: u32 = 3;
 const VERSION_FIELD: u32 = 4;
 
-type Messages = mpsc::Sender<Result<Bytes, Status>>;
+type Messages = mpsc::Sender<Result<Vec<Bytes>, Status>>;
 
 impl<F: Frontend> Services<F> {
     /// Streams the database image and then its digest. The client saves both in one file.
@@ -75,11 +78,13 @@ impl<F: Frontend> Services<F> {
             "storage-version" = version,
             "sending database snapshot to client"
         );
-        let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_MESSAGES);
+        let (messages, mut encoded) = mpsc::channel(MAX_QUEUED_BATCHES);
         threads::spawn("snapshot", move || encode(&snapshot, &messages))
             .map_err(|error| spawn_error(&error))?;
-        while let Some(message) = encoded.recv().await {
-            out.send_encoded(message?).await;
+        while let Some(batch) = encoded.recv().await {
+            for message in batch? {
+                out.send_encoded(message).await;
+            }
         }
         memory.set_depends_on_client(false);
         self.record_stream(&call, &out.tally);
@@ -151,7 +156,7 @@ fn encode(snapshot: &Snapshot, out: &Messages) {
         })
     });
     // Sending fails only if the client has disconnected.
-    let _ = out.blocking_send(last);
+    let _ = out.blocking_send(last.map(|message| vec![message]));
 }
 
 /// Sends the image and returns its SHA-256. Each chunk is hashed while it is still in the CPU
@@ -164,6 +169,7 @@ fn copy(
     let disconnected = |_| Status::new(Code::Cancelled, "the client disconnected");
     // Without the CPU's SHA extensions, this is twice as fast as the `sha2` crate, and sets the pace.
     let mut digest = Context::new(&SHA256);
+    let mut batch = Vec::new();
     let mut offset = 0;
     while offset < snapshot.length {
         let left = snapshot.length - offset;
@@ -176,8 +182,18 @@ fn copy(
             digest.update(blob);
             Ok(())
         };
-        let message = message(left - length, length as usize, &snapshot.version, fill)?;
-        out.blocking_send(Ok(message)).map_err(disconnected)?;
+        let remaining = left - length;
+        batch.push(message(
+            remaining,
+            length as usize,
+            &snapshot.version,
+            fill,
+        )?);
+        // Nothing may stay behind while the last chunk waits for the verification.
+        if batch.len() == BATCH_MESSAGES || remaining <= CHUNK_BYTES as u64 {
+            let full = std::mem::take(&mut batch);
+            out.blocking_send(Ok(full)).map_err(disconnected)?;
+        }
         offset += length;
     }
     Ok(digest.finish())
