@@ -102,11 +102,14 @@ fn write(
             .ok_or(bbolt::Error::BucketNotFound)?;
         if bucket == Bucket::Key {
             target.set_fill_percent(FILL_PERCENT);
+            if let Some(key) = first_revision(batches) {
+                target.begin_leaf(key)?;
+            }
         }
         for batch in batches {
             for (key, change) in batch.layer.bucket(bucket) {
                 match change {
-                    Some(value) => target.put(key, value)?,
+                    Some(value) => target.put_shared(key, value)?,
                     None => drop(target.delete(key)?),
                 }
             }
@@ -117,4 +120,11 @@ fn write(
     let stats = tx.commit()?;
     failpoint::pass!(afterCommit);
     Ok((store.db.read()?, stats))
+}
+
+/// Returns the key of the first record that `batches` add to the `key` bucket.
+fn first_revision(batches: &[Arc<Batch>]) -> Option<&[u8]> {
+    let mut changes = batches.iter().flat_map(|it| it.layer.bucket(Bucket::Key));
+    let (key, _) = changes.find(|(_, change)| change.is_some())?;
+    Some(&key[..])
 }

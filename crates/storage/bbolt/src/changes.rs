@@ -12,7 +12,7 @@ use crate::format::{
     MAX_VALUE_LEN, Meta, PAGE_HEADER_LEN, PageId,
 };
 use crate::freelist::Span;
-use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId, Nodes};
+use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId, Nodes, Value};
 use crate::page::{Location, Page};
 use crate::space::{NodeRef, Space};
 
@@ -193,7 +193,7 @@ impl Changes {
             overflow: 0,
         };
         header.encode(&mut value[BUCKET_HEADER_LEN..]);
-        self.put_element(id, name, &value, ELEMENT_BUCKET)?;
+        self.put_element(id, name, Value::Borrowed(&value), ELEMENT_BUCKET)?;
         let node = self.nodes.add(Node::leaf());
         let child = self.add_bucket(Root::Node(node), 0);
         self.buckets[child].dirty = true;
@@ -263,14 +263,14 @@ impl Changes {
     }
 
     /// Inserts or overwrites a value.
-    pub(crate) fn put(&mut self, id: BucketId, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    pub(crate) fn put(&mut self, id: BucketId, key: &[u8], value: Value<'_>) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::KeyRequired);
         }
         if key.len() > MAX_KEY_LEN {
             return Err(Error::KeyTooLarge);
         }
-        if value.len() > MAX_VALUE_LEN {
+        if value.as_slice().len() > MAX_VALUE_LEN {
             return Err(Error::ValueTooLarge);
         }
         self.put_element(id, key, value, 0)
@@ -282,7 +282,7 @@ impl Changes {
         &mut self,
         id: BucketId,
         key: &[u8],
-        value: &[u8],
+        value: Value<'_>,
         flags: u32,
     ) -> Result<(), Error> {
         let mut leaf = self.leaf_for(id, key)?;
@@ -298,9 +298,9 @@ impl Changes {
         if exact && (entries[index].flags ^ flags) & ELEMENT_BUCKET != 0 {
             return Err(Error::IncompatibleValue);
         }
-        let location = self.nodes.arena.add([key, value]);
+        let location = self.nodes.arena.add(key, value);
         let key_len = key.len() as u32;
-        let value_len = value.len() as u32;
+        let value_len = value.as_slice().len() as u32;
         let entry = LeafEntry {
             location,
             key_len,

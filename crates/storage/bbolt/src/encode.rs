@@ -48,7 +48,9 @@ pub(crate) fn leaf(
         element[8..12].copy_from_slice(&entry.key_len.to_le_bytes());
         element[12..16].copy_from_slice(&entry.value_len.to_le_bytes());
         let (here, rest) = data.split_at_mut_checked(len).ok_or_else(too_small)?;
-        here.copy_from_slice(space.bytes(entry.location, len));
+        let (key, value) = here.split_at_mut(entry.key_len as usize);
+        key.copy_from_slice(space.bytes(entry.location, key.len()));
+        value.copy_from_slice(space.bytes(entry.location.plus(key.len()), value.len()));
         data = rest;
         pos = pos + len - ELEMENT_LEN;
     }

@@ -1,25 +1,26 @@
 //! Appends that leave the last leaf of a bucket in place.
 //!
-//! An ordinary append rewrites that leaf, and so frees its pages. A copy that is written in many
-//! commits would keep what it cannot fill of each such run, which is megabytes with large values.
+//! An ordinary append rewrites that leaf, and so frees its pages. But a leaf of several pages with
+//! two elements is *full*: the [split](crate::split) would give it no further one. With large values
+//! and few of them in each commit, rewriting it would more than double the written bytes.
 
 use crate::changes::{BucketId, Changes, Root};
 use crate::error::{Error, corrupt};
 use crate::format::MAX_DEPTH;
-use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId};
+use crate::nodes::{BranchEntry, Child, Entries, Node, NodeId, Value};
 use crate::space::View;
 use crate::spill;
 
 impl Changes {
-    /// Adds a leaf for the keys from `key` on, if they would be appended to an unchanged leaf of
-    /// several pages. The commit removes the new leaf if it stays empty.
+    /// Adds a leaf for the keys from `key` on, if they would be appended to a full, unchanged leaf.
+    /// The commit removes the new leaf if it stays empty.
     pub(crate) fn begin_leaf(&mut self, id: BucketId, key: &[u8]) -> Result<(), Error> {
-        let Some(last) = self.long_leaf_before(id, key)? else {
+        let Some(last) = self.full_leaf_before(id, key)? else {
             return Ok(());
         };
         let parent = self.parent_of_last_leaf(id, last)?;
         let entry = BranchEntry {
-            location: self.nodes.arena.add([key, &[]]),
+            location: self.nodes.arena.add(key, Value::Borrowed(&[])),
             key_len: key.len() as u32,
             child: Child::Node(self.nodes.add(Node::leaf())),
         };
@@ -40,9 +41,8 @@ impl Changes {
         Ok(last.len() == 1)
     }
 
-    /// Returns a branch's entry for the last leaf, if that is unchanged, has several pages, and ends
-    /// before `key`.
-    fn long_leaf_before(&self, id: BucketId, key: &[u8]) -> Result<Option<BranchEntry>, Error> {
+    /// Returns a branch's entry for the last leaf, if that is unchanged, full, and ends before `key`.
+    fn full_leaf_before(&self, id: BucketId, key: &[u8]) -> Result<Option<BranchEntry>, Error> {
         if matches!(self.buckets[id].root, Root::Inline(..)) {
             return Ok(None);
         }
@@ -59,7 +59,8 @@ impl Changes {
             let View::Page(page) = view else {
                 return Ok(None);
             };
-            if page.len() == space.page_size() || page.element(last)?.key >= key {
+            let is_full = page.len() > space.page_size() && page.count() >= 2;
+            if !is_full || page.element(last)?.key >= key {
                 return Ok(None);
             }
             let first = page.element(0)?;

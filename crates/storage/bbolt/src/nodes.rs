@@ -1,5 +1,7 @@
 //! In-memory nodes: the part of the tree that a write transaction has changed.
 
+use bytes::Bytes;
+
 use crate::error::{Error, corrupt};
 use crate::format::PageId;
 use crate::page::{Location, Page};
@@ -16,7 +18,7 @@ pub(crate) enum Child {
     Node(NodeId),
 }
 
-/// An element of a leaf; the value follows the key directly.
+/// An element of a leaf. The value's location directly follows the key's.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeafEntry {
     pub(crate) location: Location,
@@ -113,47 +115,96 @@ impl Node {
     }
 }
 
+/// A value that a transaction writes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Value<'v> {
+    Borrowed(&'v [u8]),
+    /// The transaction may keep a reference instead of a copy.
+    Shared(&'v Bytes),
+}
+
+impl<'v> Value<'v> {
+    pub(crate) fn as_slice(self) -> &'v [u8] {
+        match self {
+            Self::Borrowed(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
 /// Storage for the keys and values that a transaction writes, in chunks that never move.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
-    chunks: Vec<Vec<u8>>,
+    chunks: Vec<Chunk>,
+    /// Index of the chunk that receives copies.
+    open: usize,
+}
+
+/// Bytes whose offsets continue from the first field into the second.
+#[derive(Debug)]
+struct Chunk {
+    copied: Vec<u8>,
+    /// A value whose key is all of `copied`, or else empty.
+    shared: Bytes,
 }
 
 /// Chunks start small, for transactions that change one key, and double in size. The maximum is
 /// below the size at which allocators request fresh memory from the OS for every allocation.
 const MIN_CHUNK_BYTES: usize = 4 << 10;
 const MAX_CHUNK_BYTES: usize = 64 << 10;
+/// Size of the smallest value that is shared. A copy of a smaller one costs less than a chunk.
+const MIN_SHARED_BYTES: usize = 1 << 10;
 
 impl Arena {
-    /// Copies `parts` contiguously into the arena and returns their location.
-    pub(crate) fn add(&mut self, parts: [&[u8]; 2]) -> Location {
-        let len = parts[0].len() + parts[1].len();
-        let fits = self
-            .chunks
-            .last()
-            .is_some_and(|c| c.capacity() - c.len() >= len);
-        if !fits {
-            let grown = self
-                .chunks
-                .last()
-                .map_or(MIN_CHUNK_BYTES, |c| (c.capacity() * 2).min(MAX_CHUNK_BYTES));
-            self.chunks.push(Vec::with_capacity(grown.max(len)));
+    /// Stores a key and its value, and returns the location of the key.
+    pub(crate) fn add(&mut self, key: &[u8], value: Value<'_>) -> Location {
+        match value {
+            Value::Shared(value) if value.len() >= MIN_SHARED_BYTES => self.share(key, value),
+            _ => self.copy(key, value.as_slice()),
         }
-        let number = self.chunks.len();
-        let chunk = &mut self.chunks[number - 1];
-        let offset = chunk.len() as u64;
-        chunk.extend_from_slice(parts[0]);
-        chunk.extend_from_slice(parts[1]);
+    }
+
+    fn share(&mut self, key: &[u8], value: &Bytes) -> Location {
+        self.chunks.push(Chunk {
+            copied: key.to_vec(),
+            shared: value.clone(),
+        });
         Location {
-            chunk: number as u32,
+            chunk: self.chunks.len() as u32,
+            offset: 0,
+        }
+    }
+
+    fn copy(&mut self, key: &[u8], value: &[u8]) -> Location {
+        let len = key.len() + value.len();
+        let open = self.chunks.get(self.open).filter(|it| it.shared.is_empty());
+        let open = open.map(|it| &it.copied);
+        if open.is_none_or(|it| it.capacity() - it.len() < len) {
+            let grown = open.map_or(MIN_CHUNK_BYTES, |it| 2 * it.capacity());
+            self.open = self.chunks.len();
+            self.chunks.push(Chunk {
+                copied: Vec::with_capacity(grown.min(MAX_CHUNK_BYTES).max(len)),
+                shared: Bytes::new(),
+            });
+        }
+        let chunk = &mut self.chunks[self.open].copied;
+        let offset = chunk.len() as u64;
+        chunk.extend_from_slice(key);
+        chunk.extend_from_slice(value);
+        Location {
+            chunk: self.open as u32 + 1,
             offset,
         }
     }
 
-    /// Returns `len` bytes at a location that [`Arena::add`] returned.
+    /// Returns `len` bytes of a key or of a value. The two may not be adjacent in memory.
     pub(crate) fn get(&self, location: Location, len: usize) -> &[u8] {
+        let chunk = &self.chunks[location.chunk as usize - 1];
         let start = location.offset as usize;
-        &self.chunks[location.chunk as usize - 1][start..start + len]
+        match start.checked_sub(chunk.copied.len()) {
+            Some(start) => &chunk.shared[start..start + len],
+            None => &chunk.copied[start..start + len],
+        }
     }
 }
 
@@ -202,11 +253,27 @@ mod tests {
     #[test]
     fn arena_fills_each_chunk_before_it_adds_a_larger_one() {
         let mut arena = Arena::default();
-        let locations: Vec<_> = (0..200).map(|n| arena.add([&[n], &[n; 1023]])).collect();
-        let kibibytes = arena.chunks.iter().map(|chunk| chunk.len() >> 10);
+        let add = |n| arena.add(&[n], Value::Borrowed(&[n; 1023]));
+        let locations: Vec<_> = (0..200).map(add).collect();
+        let kibibytes = arena.chunks.iter().map(|chunk| chunk.copied.len() >> 10);
         assert!(kibibytes.eq([4, 8, 16, 32, 64, 64, 12]));
         for (n, location) in (0..).zip(locations) {
             assert_eq!(arena.get(location, 1024), [n; 1024]);
         }
+    }
+
+    #[test]
+    fn arena_shares_large_values_and_packs_the_small_ones_between_them() {
+        let mut arena = Arena::default();
+        for len in [MIN_SHARED_BYTES, 0, 100_000, 1, MIN_SHARED_BYTES - 1] {
+            let value = Bytes::from(vec![7; len]);
+            let location = arena.add(b"key", Value::Shared(&value));
+            let stored = arena.get(location.plus(3), len);
+            assert_eq!(arena.get(location, 3), b"key");
+            assert_eq!(stored, &value[..]);
+            let is_shared = len > 0 && stored.as_ptr() == value.as_ptr();
+            assert_eq!(is_shared, len >= MIN_SHARED_BYTES);
+        }
+        assert_eq!(arena.chunks.len(), 3);
     }
 }

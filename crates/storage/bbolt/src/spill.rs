@@ -14,7 +14,7 @@ use crate::format::{
     PAGE_HEADER_LEN, PageId,
 };
 use crate::freelist::{Freelist, Span};
-use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId};
+use crate::nodes::{BranchEntry, Child, Entries, LeafEntry, Node, NodeId, Value};
 use crate::page::{Location, Page};
 use crate::split::{Part, Splitter};
 
@@ -315,8 +315,9 @@ impl Spiller<'_, '_> {
         let children = std::mem::take(&mut self.changes.buckets[id].children);
         for (name, child) in &children {
             if self.bucket(*child)? {
-                let value = self.bucket_value(*child)?;
-                self.changes.put_element(id, name, &value, ELEMENT_BUCKET)?;
+                let image = self.bucket_value(*child)?;
+                let value = Value::Borrowed(&image);
+                self.changes.put_element(id, name, value, ELEMENT_BUCKET)?;
             }
         }
         self.changes.buckets[id].children = children;

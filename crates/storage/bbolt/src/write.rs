@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::bucket::Bucket;
 use crate::changes::{BucketId, Changes, ROOT_BUCKET};
 use crate::commit::{self, CommitStats};
@@ -9,6 +11,7 @@ use crate::cursor::Cursor;
 use crate::db::{DbInner, Writer};
 use crate::error::Error;
 use crate::format::Meta;
+use crate::nodes::Value;
 
 /// The single write transaction. It sees its own changes, which become visible to others at
 /// [`WriteTx::commit`]. Dropping it rolls it back.
@@ -156,12 +159,21 @@ impl<'a> BucketMut<'a> {
     /// Sets the value of a key. Inserting in ascending order is fastest. Fails if the key is empty,
     /// the key or the value is too long, or the key names a nested bucket.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.put_value(key, Value::Borrowed(value))
+    }
+
+    /// Like [`BucketMut::put`], but keeps a reference to a large value instead of a copy.
+    pub fn put_shared(&mut self, key: &[u8], value: &Bytes) -> Result<(), Error> {
+        self.put_value(key, Value::Shared(value))
+    }
+
+    fn put_value(&mut self, key: &[u8], value: Value<'_>) -> Result<(), Error> {
         failpoint::pass!(beforeBucketPut);
         self.changes.put(self.id, key, value)
     }
 
-    /// Lets the keys from `key` on begin a new leaf, if they would otherwise be appended to a leaf of
-    /// several pages. That leaf is then not rewritten. This changes only the layout.
+    /// Lets the keys from `key` on begin a new leaf, if they would otherwise be appended to a full leaf
+    /// of several pages. That leaf is then not rewritten. This changes only the layout.
     pub fn begin_leaf(&mut self, key: &[u8]) -> Result<(), Error> {
         self.changes.begin_leaf(self.id, key)
     }

@@ -2,6 +2,7 @@
 
 mod common;
 
+mod costs;
 mod crash;
 mod layers;
 mod maintenance;

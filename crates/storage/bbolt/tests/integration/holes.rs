@@ -55,11 +55,13 @@ fn appends_that_begin_a_leaf_free_no_large_one() {
     let dir = tempfile::tempdir().unwrap();
     let db = empty(&dir);
     for number in 0..300_u32 {
-        let key = number.to_be_bytes();
-        commit(&db, |bucket| bucket.begin_leaf(&key).unwrap());
+        let keys = [2 * number, 2 * number + 1].map(u32::to_be_bytes);
+        commit(&db, |bucket| bucket.begin_leaf(&keys[0]).unwrap());
         commit(&db, |bucket| {
-            bucket.begin_leaf(&key).unwrap();
-            bucket.put(&key, &vec![7; 60_000]).unwrap();
+            bucket.begin_leaf(&keys[0]).unwrap();
+            for key in &keys {
+                bucket.put(key, &vec![7; 30_000]).unwrap();
+            }
         });
         assert!(db.free_runs().iter().all(|runs| runs.pages < 15));
     }

@@ -2,6 +2,7 @@
 //! step.
 
 use bbolt::{Db, Error, Options, ReadTx};
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::support::{
@@ -250,7 +251,7 @@ fn change(bucket: &mut bbolt::BucketMut<'_>, model: &mut Model, op: &Op) {
 }
 
 fn put(bucket: &mut bbolt::BucketMut<'_>, model: &mut Model, key: &[u8], value: &[u8]) {
-    let result = bucket.put(key, value);
+    let result = bucket.put_shared(key, &Bytes::copy_from_slice(value));
     if let Some(Item::Bucket(_)) = model.items.get(key) {
         assert!(matches!(result, Err(Error::IncompatibleValue)));
         return;
