@@ -1,39 +1,41 @@
 //! Backlog: responses that were received, but not consumed yet.
 //!
 //! A server compacts its history whether or not a client has received it, so receiving must not wait
-//! for a slow consumer. The responses are stored encoded. A decoded one is several times larger, and
-//! can keep a whole receive buffer alive.
+//! for a slow consumer. A decoded response is several times larger than its encoding, and can keep a
+//! whole receive buffer alive. So only a response that finds the backlog empty stays decoded.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::Error;
-use crate::transport::frame::decode;
+use crate::transport::decode::{Pairs, decode};
 
 /// Capacity of a backlog in bytes.
 pub const MAX_BYTES: u32 = 256 << 20;
 /// Bytes that a response takes beyond its encoding: its slot, and the allocator's share.
 const OVERHEAD_BYTES: usize = 64;
 
-type Slot = (Vec<u8>, OwnedSemaphorePermit);
+type Slot<M> = (Stored<M>, OwnedSemaphorePermit);
+
+enum Stored<M> {
+    Decoded(Box<M>),
+    Encoded(Vec<u8>),
+}
 
 /// Adds responses to a backlog. They are discarded if the [`Receiver`] is gone.
 #[derive(Debug)]
 pub struct Sender<M> {
-    slots: mpsc::UnboundedSender<Slot>,
+    slots: mpsc::UnboundedSender<Slot<M>>,
     room: Arc<Semaphore>,
     capacity: u32,
-    message_type: PhantomData<fn(M)>,
 }
 
 /// Takes responses from a backlog.
 #[derive(Debug)]
 pub struct Receiver<M> {
-    slots: mpsc::UnboundedReceiver<Slot>,
-    message_type: PhantomData<fn() -> M>,
+    slots: mpsc::UnboundedReceiver<Slot<M>>,
 }
 
 /// The backlog has no room for a response.
@@ -46,28 +48,33 @@ pub fn channel<M>(capacity: u32) -> (Sender<M>, Receiver<M>) {
         slots: sender,
         room: Arc::new(Semaphore::new(capacity as usize)),
         capacity,
-        message_type: PhantomData,
     };
-    let receiver = Receiver {
-        slots: receiver,
-        message_type: PhantomData,
-    };
+    let receiver = Receiver { slots: receiver };
     (sender, receiver)
 }
 
 impl<M: Message> Sender<M> {
     /// Adds a response once there is room.
-    pub async fn send(&self, response: &M) {
-        let room = Arc::clone(&self.room).acquire_many_owned(self.cost(response));
+    pub async fn send(&self, response: M) {
+        let room = Arc::clone(&self.room).acquire_many_owned(self.cost(&response));
         let room = room.await.expect("the semaphore is never closed");
-        let _ = self.slots.send((response.encode_to_vec(), room));
+        self.add(response, room);
     }
 
-    pub(crate) fn try_send(&self, response: &M) -> Result<(), Full> {
-        let room = Arc::clone(&self.room).try_acquire_many_owned(self.cost(response));
-        let room = room.map_err(|_| Full)?;
-        let _ = self.slots.send((response.encode_to_vec(), room));
+    pub(crate) fn try_send(&self, response: M) -> Result<(), Full> {
+        let room = Arc::clone(&self.room).try_acquire_many_owned(self.cost(&response));
+        self.add(response, room.map_err(|_| Full)?);
         Ok(())
+    }
+
+    fn add(&self, response: M, room: OwnedSemaphorePermit) {
+        let is_next = self.room.available_permits() + room.num_permits() == self.capacity as usize;
+        let stored = if is_next {
+            Stored::Decoded(Box::new(response))
+        } else {
+            Stored::Encoded(response.encode_to_vec())
+        };
+        let _ = self.slots.send((stored, room));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -84,13 +91,14 @@ impl<M: Message> Sender<M> {
     }
 }
 
-impl<M: Message + Default> Receiver<M> {
+impl<M: Message + Default + 'static> Receiver<M> {
     /// Returns the oldest response, or `None` after the last one of a dropped [`Sender`]. Cancel safe.
     pub async fn recv(&mut self) -> Result<Option<M>, Error> {
-        let Some((encoded, _room)) = self.slots.recv().await else {
-            return Ok(None);
-        };
-        decode(encoded.into()).map(Some).map_err(Error::Rpc)
+        match self.slots.recv().await {
+            None => Ok(None),
+            Some((Stored::Decoded(response), _)) => Ok(Some(*response)),
+            Some((Stored::Encoded(encoded), _)) => Ok(Some(decode(encoded.into(), Pairs::Copied)?)),
+        }
     }
 
     /// Returns whether no response is waiting.
@@ -111,9 +119,9 @@ mod tests {
         for (length, fitting) in [(30, 10), (400, 2), (5000, 1)] {
             let response = "x".repeat(length);
             for _ in 0..fitting {
-                sender.send(&response).now_or_never().unwrap();
+                sender.send(response.clone()).now_or_never().unwrap();
             }
-            assert!(sender.send(&response).now_or_never().is_none());
+            assert!(sender.send(response.clone()).now_or_never().is_none());
             for _ in 0..fitting {
                 assert_eq!(receiver.recv().await.unwrap().unwrap(), response);
             }

@@ -12,6 +12,7 @@ use crate::options::{Options, REQUIRE_LEADER};
 use crate::token::Token;
 use crate::transport::balancer::Balancer;
 use crate::transport::connection::Connector;
+use crate::transport::decode::Pairs;
 use crate::{Config, Error, Tls};
 
 /// A client for an etcd cluster. Cloning is cheap, and all clones share the connections.
@@ -169,6 +170,30 @@ impl Client {
         let mut client = self.clone();
         client.options.idempotent = true;
         client
+    }
+
+    /// Returns a clone that does not copy the pairs of a response. Any one of them then keeps the
+    /// whole response in memory.
+    // Shared with `etcdctl`, and no part of the released API.
+    #[doc(hidden)]
+    pub fn sharing_buffers(&self) -> Self {
+        let mut client = self.clone();
+        client.options.pairs = Pairs::Shared;
+        client
+    }
+
+    /// Returns a clone that has this limit in place of [`Config::max_receive_bytes`].
+    // Shared with `etcdctl`, and no part of the released API.
+    #[doc(hidden)]
+    pub fn with_receive_limit(&self, bytes: usize) -> Self {
+        let mut client = self.clone();
+        client.options.receive_limit = Some(bytes);
+        client
+    }
+
+    pub(crate) fn receive_limit(&self) -> usize {
+        let configured = self.shared.config.receive_limit();
+        self.options.receive_limit.unwrap_or(configured)
     }
 
     /// Returns a clone for long-running work, which leaves a member without a leader and retries.

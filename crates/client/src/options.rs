@@ -5,6 +5,8 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 
+use crate::transport::decode::Pairs;
+
 /// The header that makes a member without a leader reject a request.
 pub(crate) const REQUIRE_LEADER: &str = "hasleader";
 
@@ -16,6 +18,10 @@ pub(crate) struct Options {
     pub metadata: HeaderMap,
     /// See [`crate::Client::idempotent`].
     pub idempotent: bool,
+    /// See [`crate::Client::sharing_buffers`].
+    pub pairs: Pairs,
+    /// See [`crate::Client::with_receive_limit`].
+    pub receive_limit: Option<usize>,
 }
 
 /// Omits header values, which can be tokens.
@@ -26,7 +32,7 @@ impl std::fmt::Debug for Options {
             .field("deadline", &self.deadline)
             .field("metadata", &self.metadata.keys().collect::<Vec<_>>())
             .field("idempotent", &self.idempotent)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -42,6 +48,7 @@ impl Options {
             deadline,
             metadata,
             idempotent: self.idempotent,
+            ..Self::default()
         }
     }
 

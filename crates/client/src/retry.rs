@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use crate::transport::balancer::PickStrategy;
 use crate::transport::body::RequestBody;
 use crate::transport::connection::Connection;
-use crate::transport::frame::{decode, encode};
+use crate::transport::decode::decode;
+use crate::transport::frame::encode;
 use crate::transport::liveness::Liveness;
 use crate::transport::response::{ResponseReader, with_deadline};
 use crate::{Client, Error, Event, Peer, Status};
@@ -37,7 +38,7 @@ pub(crate) enum Repeat {
 
 impl Client {
     /// Makes a unary call, with retries.
-    pub(crate) async fn unary<Q: Message, A: Message + Default>(
+    pub(crate) async fn unary<Q: Message, A: Message + Default + 'static>(
         &self,
         method: &'static str,
         repeat: Repeat,
@@ -67,7 +68,7 @@ impl Client {
             let result = self
                 .attempt(method, &body, repeat, strategy, deadline, &mut peer)
                 .await;
-            let status = match result.and_then(decode) {
+            let status = match result.and_then(|encoded| decode(encoded, self.options.pairs)) {
                 Ok(result) => return Ok(result),
                 Err(status) => status,
             };
@@ -115,7 +116,7 @@ impl Client {
             });
             let body = RequestBody::One(Some(body.clone()?));
             let headers = self.options.headers(self.shared.token.get(), deadline);
-            let limit = self.shared.config.receive_limit();
+            let limit = self.receive_limit();
             let liveness = &connection.liveness;
             let may_resend = sent < MAX_UNPROCESSED_RESENDS;
             let responded = OnceLock::new();

@@ -18,7 +18,8 @@ use crate::rpc::{LEASE_KEEP_ALIVE, OBSERVE};
 use crate::transport::balancer::PickStrategy;
 use crate::transport::body::RequestBody;
 use crate::transport::connection::{Connection, SendFailure, connection_closed};
-use crate::transport::frame::{decode, encode};
+use crate::transport::decode::{Pairs, decode};
+use crate::transport::frame::encode;
 use crate::transport::liveness::Liveness;
 use crate::transport::response::{ResponseReader, with_deadline};
 use crate::{Client, Error, Event, Status};
@@ -38,7 +39,8 @@ pub struct Messages<A> {
     retry: Option<RetryState>,
     /// See [`Duplex::in_parts`].
     in_parts: bool,
-    message_type: PhantomData<fn() -> A>,
+    /// [`decode`], which has a bound that the released methods lack.
+    decode: fn(Bytes, Pairs) -> Result<A, Status>,
 }
 
 enum State {
@@ -128,7 +130,7 @@ impl<A: Message + Default> Messages<A> {
                         .await
                     {
                         Ok(Ok(response)) => {
-                            let limit = self.client.shared.config.receive_limit();
+                            let limit = self.client.receive_limit();
                             let reader = ResponseReader::new(response, limit);
                             self.state = State::Open(reader.in_parts(self.in_parts));
                             continue;
@@ -151,7 +153,8 @@ impl<A: Message + Default> Messages<A> {
             match next {
                 Ok(Some(message)) => {
                     self.retry = None;
-                    return decode(message).map(Some).map_err(Error::Rpc);
+                    let decoded = (self.decode)(message, self.client.options.pairs);
+                    return decoded.map(Some).map_err(Error::Rpc);
                 }
                 Ok(None) => self.state = State::Over(None),
                 Err((status, unprocessed)) => match self.try_retry(&status, unprocessed).await {
@@ -307,7 +310,7 @@ impl Client {
     }
 
     /// Makes a server-streaming call.
-    pub(crate) async fn server_stream<Q: Message, A>(
+    pub(crate) async fn server_stream<Q: Message, A: Message + Default + 'static>(
         &self,
         method: &'static str,
         repeat: Repeat,
@@ -331,12 +334,12 @@ impl Client {
                 is_safe: repeat == Repeat::Safe,
             }),
             in_parts: false,
-            message_type: PhantomData,
+            decode,
         })
     }
 
     /// Opens a bidirectional stream.
-    pub(crate) async fn duplex<Q: Message, A>(
+    pub(crate) async fn duplex<Q: Message, A: Message + Default + 'static>(
         &self,
         method: &'static str,
     ) -> Result<Duplex<Q, A>, Error> {
@@ -346,7 +349,7 @@ impl Client {
     }
 
     /// Like [`Self::duplex`], but uses the current token without refreshing it.
-    pub(crate) async fn open_duplex<Q: Message, A>(
+    pub(crate) async fn open_duplex<Q: Message, A: Message + Default + 'static>(
         &self,
         method: &'static str,
         deadline: Option<Instant>,
@@ -369,7 +372,7 @@ impl Client {
                 deadline,
                 retry: None,
                 in_parts: false,
-                message_type: PhantomData,
+                decode,
             },
         })
     }

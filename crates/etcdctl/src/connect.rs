@@ -50,7 +50,9 @@ pub async fn client(config: Config) -> Result<Client, Failure> {
 
 /// Creates a client and logs in, without validating `ETCD_CLIENT_DEBUG`.
 pub async fn quiet_client(config: Config) -> Result<Client, Failure> {
-    Client::new(config).await.map_err(failure)
+    let client = Client::new(config).await.map_err(failure)?;
+    // A command is done with all pairs of a response at about the same time.
+    Ok(client.sharing_buffers())
 }
 
 /// Returns the exit code and message for a client that could not be created.
@@ -182,6 +184,14 @@ impl Log {
         Self {
             logger: "client",
             min_level: Level::Info,
+            ..Self::new(call, symptoms)
+        }
+    }
+
+    /// Creates the default log, but for `err` instead of standard error.
+    pub fn to(err: Output, call: &Invocation, symptoms: &Arc<Symptoms>) -> Self {
+        Self {
+            err,
             ..Self::new(call, symptoms)
         }
     }

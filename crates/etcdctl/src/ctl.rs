@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::diagnosis::{self, Symptoms};
 use crate::globals::{COMMAND_TIMEOUT, HEX, WRITE_OUT};
-use crate::print::{Format, Printable, Style};
+use crate::print::{Buffer, Format, Printable, Style};
 use crate::spool::Spool;
 use crate::{connect, environment, signals};
 
@@ -177,14 +177,9 @@ impl<'a> Ctl<'a> {
 
     /// Prints a response in the selected format.
     pub fn print(&mut self, response: &dyn Printable) -> Result<(), Failure> {
-        let bytes = self.format(response)?;
-        Ok(self.call.out.write_all(&bytes)?)
-    }
-
-    /// Returns a response in the selected format.
-    pub(crate) fn format(&self, response: &dyn Printable) -> Result<Vec<u8>, Failure> {
-        let bytes = self.style.print(response);
-        bytes.map_err(|error| Failure::new(exit::BAD_FEATURE, error))
+        let mut out = Buffer::new(self.call.out.clone());
+        self.style.write(response, &mut out)?;
+        Ok(out.flush()?)
     }
 
     /// Returns standard output of a [`long_running`] command, for data that must not be dropped.

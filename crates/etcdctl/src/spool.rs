@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::print::Buffer;
+
 /// Unwritten bytes from which further messages are dropped.
 const MAX_UNWRITTEN_BYTES: u64 = 4 << 20;
 /// Unwritten bytes from which [`Spool::send`] waits.
@@ -32,8 +34,12 @@ pub struct Spool {
     progress: watch::Sender<Progress>,
 }
 
+type Print = Box<dyn FnOnce(&mut Buffer) + Send>;
+
 struct Chunk {
-    bytes: Vec<u8>,
+    print: Print,
+    /// The size of the data that `print` holds, in bytes.
+    bytes: u64,
     /// Dropped after the write.
     waiter: Option<mpsc::Sender<()>>,
 }
@@ -70,12 +76,18 @@ impl Spool {
         let (queue, queued) = mpsc::channel::<Chunk>();
         let progress = watch::Sender::<Progress>::default();
         let reported = progress.clone();
-        let mut stream = Blocking(stream);
+        let mut out = Buffer::new(Blocking(stream));
         let write = move || {
-            for Chunk { bytes, waiter } in queued {
-                let error = stream.write_all(&bytes).err();
+            for Chunk {
+                print,
+                bytes,
+                waiter,
+            } in queued
+            {
+                print(&mut out);
+                let error = out.flush().err();
                 reported.send_modify(|progress| {
-                    progress.finished_bytes += bytes.len() as u64;
+                    progress.finished_bytes += bytes;
                     progress.first_error = progress.first_error.take().or(error);
                 });
                 drop(waiter);
@@ -86,11 +98,16 @@ impl Spool {
         Ok(Self { queue, progress })
     }
 
-    /// Queues `bytes` once there is room. Fails if an earlier write has failed.
-    pub async fn send(&self, bytes: Vec<u8>) -> io::Result<()> {
+    /// Queues data of about this many `bytes` once there is room. The spool's thread formats it with
+    /// `print`, and writes as it goes. Fails if an earlier write has failed.
+    pub async fn send(
+        &self,
+        bytes: usize,
+        print: impl FnOnce(&mut Buffer) + Send + 'static,
+    ) -> io::Result<()> {
         self.wait_for(|it| it.unwritten_bytes() < SEND_WINDOW_BYTES)
             .await?;
-        self.push(bytes, None);
+        self.push(bytes, Box::new(print), None);
         Ok(())
     }
 
@@ -113,23 +130,30 @@ impl Spool {
         Err(code.map_or_else(|| error.kind().into(), io::Error::from_raw_os_error))
     }
 
-    fn push(&self, bytes: Vec<u8>, waiter: Option<mpsc::Sender<()>>) {
-        self.progress
-            .send_modify(|it| it.queued_bytes += bytes.len() as u64);
+    fn push(&self, bytes: usize, print: Print, waiter: Option<mpsc::Sender<()>>) {
+        // Progress is counted in bytes, so a chunk without any would go unnoticed.
+        let bytes = bytes.max(1) as u64;
+        self.progress.send_modify(|it| it.queued_bytes += bytes);
         // The thread runs for as long as there is a sender.
-        let _ = self.queue.send(Chunk { bytes, waiter });
+        let _ = self.queue.send(Chunk {
+            print,
+            bytes,
+            waiter,
+        });
     }
 }
 
 impl Write for Spool {
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         let unwritten = self.progress.borrow().unwritten_bytes();
+        let text = message.to_vec();
+        let print = Box::new(|out: &mut Buffer| out.push(text));
         if unwritten == 0 {
             let (waiter, written) = mpsc::channel();
-            self.push(message.to_vec(), Some(waiter));
+            self.push(message.len(), print, Some(waiter));
             let _ = written.recv_timeout(MESSAGE_WAIT);
         } else if unwritten < MAX_UNWRITTEN_BYTES {
-            self.push(message.to_vec(), None);
+            self.push(message.len(), print, None);
         }
         Ok(message.len())
     }
@@ -175,7 +199,12 @@ mod tests {
         let filler = vec![b'.'; MAX_UNWRITTEN_BYTES as usize];
         spool.write_all(&filler).unwrap();
         spool.write_all(b"message").unwrap();
-        assert!(spool.send(b"data".to_vec()).now_or_never().is_none());
+        assert!(
+            spool
+                .send(4, |out| out.push("data"))
+                .now_or_never()
+                .is_none()
+        );
         drop(spool);
         assert_eq!(reader.read_to_end(&mut Vec::new()).unwrap(), filler.len());
     }
@@ -186,6 +215,6 @@ mod tests {
         spool.write_all(b"too long").unwrap();
         spool.written().await.unwrap_err();
         spool.write_all(b"message").unwrap();
-        spool.send(b"data".to_vec()).await.unwrap_err();
+        spool.send(4, |out| out.push("data")).await.unwrap_err();
     }
 }

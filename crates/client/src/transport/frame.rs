@@ -10,6 +10,9 @@ use crate::Status;
 const PREFIX_BYTES: usize = 5;
 /// Size in bytes at which a part of a message ends, once its last field is complete.
 const PART_BYTES: usize = 256 << 10;
+/// Factor by which the buffer of a message may exceed the bytes that have arrived. The announced
+/// length is untrusted, but a buffer that doubles would copy a large message again and again.
+const MAX_RESERVE_FACTOR: usize = 128;
 
 /// Encodes a message with its length prefix.
 pub(crate) fn encode(message: &impl Message, limit: usize) -> Result<Bytes, Status> {
@@ -31,10 +34,10 @@ pub(crate) fn encode(message: &impl Message, limit: usize) -> Result<Bytes, Stat
 
 /// Splits a body into messages. A message that arrives in one chunk is not copied.
 pub(crate) struct Deframer {
-    /// The last chunk, as long as it holds all buffered data.
-    single: Bytes,
-    /// Concatenated chunks; empty while `single` has data.
+    /// The start of a message that spans several chunks.
     joined: BytesMut,
+    /// The rest of the last chunk, which follows `joined`.
+    chunk: Bytes,
     limit: usize,
     /// Whether a large message is returned in parts, each of which consists of whole fields.
     pub(crate) in_parts: bool,
@@ -45,8 +48,8 @@ pub(crate) struct Deframer {
 impl Deframer {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
-            single: Bytes::new(),
             joined: BytesMut::new(),
+            chunk: Bytes::new(),
             limit,
             in_parts: false,
             unreturned: 0,
@@ -54,34 +57,36 @@ impl Deframer {
     }
 
     pub(crate) fn push(&mut self, data: Bytes) {
-        if self.single.is_empty() && self.joined.is_empty() {
-            self.single = data;
-            return;
-        }
-        if !self.single.is_empty() {
-            self.joined.extend_from_slice(&self.single);
-            self.single = Bytes::new();
-        }
-        self.joined.extend_from_slice(&data);
+        self.joined.extend_from_slice(&self.chunk);
+        self.chunk = data;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.buffer().is_empty() && self.unreturned == 0
+        self.arrived() == 0 && self.unreturned == 0
     }
 
-    fn buffer(&self) -> &[u8] {
+    fn arrived(&self) -> usize {
+        self.joined.len() + self.chunk.len()
+    }
+
+    /// Returns the first `length` bytes, which must have arrived, as one slice.
+    fn join(&mut self, length: usize) -> &[u8] {
         if self.joined.is_empty() {
-            &self.single
-        } else {
-            &self.joined
+            return &self.chunk[..length];
         }
+        let missing = length.saturating_sub(self.joined.len());
+        self.joined.extend_from_slice(&self.chunk.split_to(missing));
+        &self.joined[..length]
     }
 
+    /// Removes the first `length` bytes, which must have arrived.
     fn take(&mut self, length: usize) -> Bytes {
-        if self.joined.is_empty() {
-            self.single.split_to(length)
-        } else {
-            self.joined.split_to(length).freeze()
+        self.join(length);
+        match self.joined.len() {
+            0 => self.chunk.split_to(length),
+            // The buffer goes with its message, so that an idle stream holds none.
+            all if all == length => std::mem::take(&mut self.joined).freeze(),
+            _ => self.joined.split_to(length).freeze(),
         }
     }
 
@@ -90,8 +95,8 @@ impl Deframer {
         if self.unreturned > 0 {
             return Ok(self.next_part());
         }
-        let buffer = self.buffer();
-        let Some(&[flag, a, b, c, d]) = buffer.first_chunk::<PREFIX_BYTES>() else {
+        let prefix = self.join(self.arrived().min(PREFIX_BYTES));
+        let Some(&[flag, a, b, c, d]) = prefix.first_chunk() else {
             return Ok(None);
         };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -117,19 +122,22 @@ impl Deframer {
             return Ok(self.next_part());
         }
         let end = PREFIX_BYTES + length;
-        if buffer.len() < end {
+        if self.arrived() < end {
+            if end / MAX_RESERVE_FACTOR <= self.arrived() {
+                self.joined.reserve(end - self.joined.len());
+            }
             return Ok(None);
         }
         Ok(Some(self.take(end).slice(PREFIX_BYTES..)))
     }
 
     fn next_part(&mut self) -> Option<Bytes> {
-        let arrived = self.buffer().len().min(self.unreturned);
+        let arrived = self.arrived().min(self.unreturned);
         let is_complete = arrived == self.unreturned;
         if arrived < PART_BYTES && !is_complete {
             return None;
         }
-        let length = match part_len(&self.buffer()[..arrived]) {
+        let length = match part_len(self.join(arrived)) {
             // The message is malformed, which decoding reports.
             0 if is_complete => arrived,
             0 => return None,
@@ -151,16 +159,6 @@ fn part_len(bytes: &[u8]) -> usize {
         length = bytes.len() - rest.len();
     }
     length
-}
-
-/// Decodes a message.
-pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    M::decode(message).map_err(|error| {
-        Status::new(
-            Code::Internal,
-            format!("grpc: failed to unmarshal the received message: {error}"),
-        )
-    })
 }
 
 #[cfg(test)]
@@ -189,12 +187,34 @@ mod tests {
             for chunk in all.chunks(step) {
                 deframer.push(Bytes::copy_from_slice(chunk));
                 while let Some(message) = deframer.next().unwrap() {
-                    got.push(decode::<PutRequest>(message).unwrap());
+                    got.push(PutRequest::decode(message).unwrap());
                 }
             }
             assert_eq!(got, messages, "cut every {step} bytes");
             assert!(deframer.is_empty());
         }
+    }
+
+    #[test]
+    fn the_buffer_of_a_large_message_is_in_proportion_and_moves_only_at_first() {
+        let encoded = encode(&message(16 << 20), usize::MAX).unwrap();
+        let all = [&encoded[..], &encode(&message(1), 9).unwrap()].concat();
+        let mut deframer = Deframer::new(usize::MAX);
+        let mut chunks = all.chunks(16_384);
+        let mut start = std::ptr::null();
+        let large = loop {
+            deframer.push(Bytes::copy_from_slice(chunks.next().unwrap()));
+            if let Some(large) = deframer.next().unwrap() {
+                break large;
+            }
+            let limit = encoded.len().min(MAX_RESERVE_FACTOR * deframer.arrived());
+            assert!(deframer.joined.capacity() <= limit + MAX_RESERVE_FACTOR);
+            if deframer.arrived() < 1 << 20 {
+                start = deframer.joined.as_ptr();
+            }
+        };
+        assert_eq!(large.as_ptr(), start.wrapping_add(PREFIX_BYTES));
+        assert_eq!(deframer.joined.capacity(), 0);
     }
 
     #[test]
@@ -213,7 +233,7 @@ mod tests {
             for chunk in all.chunks(step) {
                 deframer.push(Bytes::copy_from_slice(chunk));
                 while let Some(part) = deframer.next().unwrap() {
-                    let kvs = decode::<RangeResponse>(part).unwrap().kvs;
+                    let kvs = RangeResponse::decode(part).unwrap().kvs;
                     assert!(kvs.len() < 300);
                     got.extend(kvs);
                 }

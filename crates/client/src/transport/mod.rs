@@ -3,6 +3,7 @@
 pub(crate) mod balancer;
 pub(crate) mod body;
 pub(crate) mod connection;
+pub(crate) mod decode;
 pub(crate) mod dial;
 mod drain;
 pub(crate) mod frame;

@@ -388,7 +388,7 @@ impl WatchTask {
         if entry.queue.is_closed() {
             return self.remove(id);
         }
-        if should_deliver && entry.queue.try_send(&response).is_err() {
+        if should_deliver && entry.queue.try_send(response).is_err() {
             return self.park(id);
         }
         if !may_be_stale {

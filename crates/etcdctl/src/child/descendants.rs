@@ -5,7 +5,8 @@
 
 use std::collections::HashMap;
 
-use rustix::process::{Pid, getpid, set_child_subreaper};
+use rustix::io::Errno;
+use rustix::process::{Pid, WaitId, WaitIdOptions, getpid, set_child_subreaper, waitid};
 
 /// The live descendants of this process that were started after this value was created.
 pub(super) struct Descendants {
@@ -39,6 +40,10 @@ impl Descendants {
 
 fn children_by_parent() -> HashMap<Pid, Vec<Pid>> {
     let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
+    // Reading `/proc` takes time for every process of the machine.
+    if is_childless() {
+        return children;
+    }
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         if let Some(pid) = entry.file_name().to_str().and_then(parse_pid)
             && let Ok(stat) = std::fs::read(entry.path().join("stat"))
@@ -48,6 +53,11 @@ fn children_by_parent() -> HashMap<Pid, Vec<Pid>> {
         }
     }
     children
+}
+
+fn is_childless() -> bool {
+    let without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    matches!(waitid(WaitId::All, without_reaping), Err(Errno::CHILD))
 }
 
 /// Parses `pid (name) state ppid …`. The name can contain spaces and parentheses.

@@ -8,7 +8,7 @@ use go_compat::{GoDuration, Hex};
 use serde_json::{Map, Value};
 
 use crate::globals::COMMAND_TIMEOUT;
-use crate::print::{Fields, Lines, Printable};
+use crate::print::{Buffer, Fields, Lines, Printable};
 use crate::{Ctl, online};
 
 const FULL: Flag<bool> = Flag::switch("full", "make a full copy, not only an increment");
@@ -149,30 +149,31 @@ impl Status {
 }
 
 impl Printable for Status {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let checked = self.checked.map(|text| ("Checked", text.to_owned()));
         for (heading, text) in self.rows().into_iter().chain(checked) {
             lines.line(format_args!("{heading:<12}{text}"));
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         for (name, _, value) in self.values() {
             fields.value(name, value);
         }
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         let pairs = self
             .values()
             .map(|(_, name, value)| (name.to_owned(), value));
-        out.push_str(&Value::Object(Map::from_iter(pairs)).to_string());
+        out.text(Value::Object(Map::from_iter(pairs)));
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(prost::Message::encode_to_vec(&self.response))
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&self.response);
+        true
     }
 
     fn table(&self) -> Option<Table> {

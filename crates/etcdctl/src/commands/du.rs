@@ -144,7 +144,10 @@ async fn list(
         usage.total = page.total.unwrap_or_default();
         usage.limits.extend(page.limits);
         children.extend(page.children.into_iter().map(|child| (child, None)));
-        if let Some(measure) = measure {
+        // Sorting after every page would take quadratic time without a limit.
+        if let Some(measure) = measure
+            && (children.len() > limit || page.next.is_empty())
+        {
             children.sort_by_key(|(child, _)| Reverse(measure(child)));
         }
         usage.level.more |= children.len() > limit;

@@ -50,7 +50,8 @@ async fn observe(ctl: &mut Ctl<'_>, client: &Client, name: &[u8]) -> Result<(), 
         loop {
             let response = elected.next().await;
             let response = response.map_err(|_| Failure::error("elect: observer lost"))?;
-            out.send(ctl.format(&response)?).await?;
+            let text = ctl.style().print(&response)?;
+            out.send(text.len(), |out| out.push(text)).await?;
             out.written().await?;
         }
     };

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest, RangeRequest, StatusRequest};
-use cli::{Command, Failure, Flag, exit};
+use cli::{Command, Failure, Flag, Output, exit};
 use client::{Client, Config, Error};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
 use go_compat::GoDuration;
 use tokio::task::JoinSet;
 
-use super::targets::{CLUSTER, client_of, endpoints};
+use super::targets::{CLUSTER, client_of, client_with, endpoints};
 use crate::connect::Log;
 use crate::print::{EndpointHash, EndpointHealth, EndpointStatus, Format};
 use crate::{Ctl, online};
@@ -143,13 +145,31 @@ async fn alarms(client: &Client) -> String {
     }
 }
 
+/// Asks all endpoints at once, but reports as if it asked one after the other.
 async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+    let all = &endpoints(ctl).await?;
+    let timeout = ctl.timeout();
+    let mut queries = FuturesOrdered::new();
+    for (at, endpoint) in all.iter().enumerate() {
+        let mut config = ctl.config().await?;
+        let (_, held_log) = Output::memory();
+        if at > 0 {
+            config.observer = Arc::new(Log::to(held_log.clone(), ctl.call, &ctl.symptoms));
+        }
+        queries.push_back(async move {
+            let status = match client_with(config, timeout, endpoint, all).await {
+                Ok(client) => Ok(async { client?.status(StatusRequest {}).await }.await),
+                Err(failure) => Err(failure),
+            };
+            (endpoint.clone(), held_log, status)
+        });
+    }
     let mut results = Vec::new();
     let mut failed = false;
-    let all = endpoints(ctl).await?;
-    for endpoint in all.clone() {
-        let client = client_of(ctl, &endpoint, &all).await?;
-        match async { client?.status(StatusRequest {}).await }.await {
+    while let Some((endpoint, held_log, status)) = queries.next().await {
+        // Like every line of the log, these may be lost.
+        let _ = ctl.call.err.write_all(&held_log.written());
+        match status? {
             Ok(status) => results.push(EndpointStatus { endpoint, status }),
             Err(error) => {
                 failed = true;
@@ -167,6 +187,7 @@ async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Asks one member at a time, because a hash may read the whole database from disk.
 async fn hash_kv(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let revision = ctl.flag(&REV);
     let mut results = Vec::new();

@@ -116,8 +116,10 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut mirror = Mirror {
         source: from.with_leader().idempotent(),
         destination: to,
-        prefix,
-        dest_prefix,
+        renaming: Renaming {
+            prefix,
+            dest_prefix,
+        },
         max_txn_ops: usize::try_from(ctl.flag(&MAX_TXN_OPS))
             .unwrap_or(usize::MAX)
             .max(1),
@@ -164,8 +166,7 @@ fn config(
 struct Mirror {
     source: Client,
     destination: Writer,
-    prefix: Vec<u8>,
-    dest_prefix: Vec<u8>,
+    renaming: Renaming,
     /// Maximum number of changes per destination transaction.
     max_txn_ops: usize,
     /// Keys mirrored so far.
@@ -182,14 +183,12 @@ impl Mirror {
         while let Some(response) = self.next_changes(&mut watch).await? {
             // Changes of one source revision share a destination transaction, up to `max_txn_ops`.
             let revision_of = |event: &Event| event.kv.as_ref().map(api::RawKv::mod_revision);
-            for revision_events in response
+            let revisions = response
                 .events
-                .chunk_by(|a, b| revision_of(a) == revision_of(b))
-            {
-                for changes in revision_events.chunks(self.max_txn_ops) {
-                    self.replay(changes).await?;
-                }
-            }
+                .chunk_by(|a, b| revision_of(a) == revision_of(b));
+            let batches = revisions.flat_map(|events| events.chunks(self.max_txn_ops));
+            let writes = batches.map(|events| self.renaming.changes(events));
+            self.destination.write_all(writes, &self.total).await?;
         }
         Ok(())
     }
@@ -205,7 +204,7 @@ impl Mirror {
     }
 
     async fn watch_after(&self, revision: i64) -> Result<Watch, Failure> {
-        let (key, range_end) = open_range(self.prefix.clone(), true);
+        let (key, range_end) = open_range(self.renaming.prefix.clone(), true);
         let request = WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -218,7 +217,7 @@ impl Mirror {
     /// Copies the existing keys, and returns the watch of all later changes. Neither the reads nor
     /// the watch wait for the destination, because the source may be compacted at any time.
     async fn copy(&mut self) -> Result<Watch, Failure> {
-        let (key, range_end) = open_range(self.prefix.clone(), true);
+        let (key, range_end) = open_range(self.renaming.prefix.clone(), true);
         let mut request = RangeRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -240,39 +239,40 @@ impl Mirror {
         mut pages: backlog::Receiver<RangeResponse>,
     ) -> Result<(), Failure> {
         while let Some(page) = pages.recv().await.map_err(Failure::error)? {
-            for kv in &page.kvs {
-                let put = Request::RequestPut(self.put(kv));
-                self.destination.write(&[put]).await?;
-                self.total.fetch_add(1, Ordering::Relaxed);
-            }
+            let writes = page.kvs.iter().map(|kv| vec![self.renaming.put(kv)]);
+            self.destination.write_all(writes, &self.total).await?;
         }
         Ok(())
     }
+}
 
-    async fn replay(&mut self, changes: &[Event]) -> Result<(), Failure> {
+/// The mapping from the keys of the source to those of the destination.
+struct Renaming {
+    prefix: Vec<u8>,
+    dest_prefix: Vec<u8>,
+}
+
+impl Renaming {
+    fn changes(&self, events: &[Event]) -> Vec<Request> {
         let operation = |event: &Event| {
             let kv = event.kv.clone().unwrap_or_default();
             match event.r#type() {
-                EventType::Put => Request::RequestPut(self.put(&kv)),
+                EventType::Put => self.put(&kv),
                 EventType::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
                     key: self.dest_key(kv.key_slice()),
                     ..Default::default()
                 }),
             }
         };
-        let operations: Vec<_> = changes.iter().map(operation).collect();
-        self.destination.write(&operations).await?;
-        self.total
-            .fetch_add(changes.len() as u64, Ordering::Relaxed);
-        Ok(())
+        events.iter().map(operation).collect()
     }
 
-    fn put(&self, kv: &api::RawKv) -> PutRequest {
-        PutRequest {
+    fn put(&self, kv: &api::RawKv) -> Request {
+        Request::RequestPut(PutRequest {
             key: self.dest_key(kv.key_slice()),
             value: kv.value(),
             ..Default::default()
-        }
+        })
     }
 
     fn dest_key(&self, key: &[u8]) -> Bytes {
@@ -289,16 +289,14 @@ async fn read_pages(
     pages: backlog::Sender<RangeResponse>,
 ) -> Result<(), Failure> {
     loop {
-        pages.send(&page).await;
-        if !page.more {
-            return Ok(());
-        }
-        let Some(last) = page.kvs.last() else {
+        let last = page.kvs.last().filter(|_| page.more);
+        // Continue at the smallest key after it.
+        let next = last.map(|last| [last.key_slice(), &[0]].concat());
+        pages.send(page).await;
+        let Some(next) = next else {
             return Ok(());
         };
-        // Continue at the smallest key after it.
-        request.key = [last.key_slice(), &[0]].concat().into();
-        drop(page);
+        request.key = next.into();
         page = source
             .range(request.clone())
             .await

@@ -1,5 +1,7 @@
 //! Endpoint selection and per-endpoint clients, for commands that address members one by one.
 
+use std::time::Duration;
+
 use api::etcdserverpb::MemberListRequest;
 use cli::{Failure, Flag};
 use client::{Client, Config, Error};
@@ -39,9 +41,19 @@ pub(super) async fn client_of(
     all: &[String],
 ) -> Result<Result<Client, Error>, Failure> {
     let config = ctl.config().await?;
+    client_with(config, ctl.timeout(), endpoint, all).await
+}
+
+/// Like [`client_of`], with a configuration of its own.
+pub(super) async fn client_with(
+    config: Config,
+    timeout: Duration,
+    endpoint: &str,
+    all: &[String],
+) -> Result<Result<Client, Error>, Failure> {
     logging::check_client_level();
     match log_in(config, endpoint, all).await {
-        Ok(client) => Ok(Ok(client.with_timeout(ctl.timeout()))),
+        Ok(client) => Ok(Ok(client.with_timeout(timeout))),
         Err(error) if all.len() == 1 || concerns_every_endpoint(&error) => {
             Err(connect::failure(error))
         }

@@ -1,17 +1,19 @@
 //! `etcdctl watch`.
 
 use std::io::{self, Write as _};
+use std::sync::Arc;
 
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use cli::{Command, Failure, Flag, Flags, Output, exit};
 use client::{Client, backlog};
+use prost::Message as _;
 use tokio::sync::{broadcast, mpsc};
 
 use super::get::{DECODE, check_decode};
 use super::watch_receiver::Receiver;
 use crate::input::Lines;
-use crate::print::{Decoded, Format, Style};
+use crate::print::{Buffer, Decoded, Format, Style, UnsupportedFormat};
 use crate::range::open_range;
 use crate::spool::Spool;
 use crate::words::split;
@@ -188,29 +190,22 @@ impl Watcher {
 
     /// Prints a response and runs the command for its events.
     async fn print_response(&mut self, response: WatchResponse) -> Result<(), Failure> {
-        let mut text = Vec::new();
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        if response.events.is_empty() && !response.canceled {
-            // In YAML, the line would be a field of the previous object.
-            let is_yaml = self.decodes && self.style.format == Format::Simple;
-            let comment = if is_yaml { "# " } else { "" };
-            writeln!(text, "{comment}progress notify: {revision}")?;
+        let (style, decodes) = (self.style, self.decodes);
+        // The spool's thread could not report this.
+        if style.format == Format::Table {
+            return Err(UnsupportedFormat(style.format).into());
         }
-        let printed = if self.decodes {
-            self.style.print(&Decoded(&response))
-        } else {
-            self.style.print(&response)
-        };
-        let printed = printed.map_err(|error| Failure::new(exit::BAD_FEATURE, error))?;
-        text.extend(printed);
-        self.out.send(text).await?;
+        let response = Arc::new(response);
+        let printed = Arc::clone(&response);
+        let print = move |out: &mut Buffer| write_response(&printed, style, decodes, out);
+        self.out.send(response.encoded_len(), print).await?;
         if self.exec_argv.is_empty() {
             return Ok(());
         }
         // The command writes to the same output, and its lines belong after the event.
         self.out.written().await?;
         for event in &response.events {
-            self.run_command(revision, event).await?;
+            self.run_command(revision(&response), event).await?;
         }
         Ok(())
     }
@@ -243,6 +238,28 @@ impl Watcher {
         writeln!(self.err, "command [{}] error ({error})", words.join(" "))?;
         Err(Failure::silent(exit::ERROR))
     }
+}
+
+fn revision(response: &WatchResponse) -> i64 {
+    response.header.map_or(0, |header| header.revision)
+}
+
+fn write_response(response: &WatchResponse, style: Style, decodes: bool, out: &mut Buffer) {
+    if response.events.is_empty() && !response.canceled {
+        // In YAML, the line would be a field of the previous object.
+        let is_yaml = decodes && style.format == Format::Simple;
+        let comment = if is_yaml { "# " } else { "" };
+        out.text(format_args!(
+            "{comment}progress notify: {}\n",
+            revision(response)
+        ));
+    }
+    let written = if decodes {
+        style.write(&Decoded(response), out)
+    } else {
+        style.write(response, out)
+    };
+    written.expect("the format was checked");
 }
 
 /// `watch -i`: each input line starts a watch or requests progress from all watches.

@@ -98,7 +98,7 @@ impl Receiver {
             reconnect.succeeded();
             self.request.start_revision = resume_revision(self.request.start_revision, &response);
             if !response.created {
-                self.backlog.send(&response).await;
+                self.backlog.send(response).await;
             }
         }
     }

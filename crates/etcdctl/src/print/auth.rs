@@ -6,15 +6,14 @@ use api::etcdserverpb::{
     AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse,
     AuthUserListResponse,
 };
-use prost::Message as _;
 
-use super::{Fields, Json, Lines, Printable, as_message};
+use super::{Buffer, Fields, Json, Lines, Printable, as_message};
 
 /// The `range_end` of a permission that extends to the end of the keyspace.
 const OPEN_RANGE_END: &[u8] = b"\0";
 
 impl Printable for AuthStatusResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(format_args!("Authentication Status: {}", self.enabled));
         lines.line(format_args!("AuthRevision: {}", self.auth_revision));
     }
@@ -23,7 +22,7 @@ impl Printable for AuthStatusResponse {
 }
 
 impl Printable for AuthUserListResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for user in &self.users {
             lines.line(user);
         }
@@ -33,13 +32,13 @@ impl Printable for AuthUserListResponse {
 }
 
 impl Printable for AuthRoleListResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for role in &self.roles {
             lines.line(role);
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         fields.list("Roles", &self.roles);
         true
@@ -58,7 +57,7 @@ pub struct UserInfo<'a> {
 }
 
 impl Printable for UserInfo<'_> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(format_args!("User: {}", self.name));
         let roles: String = self
             .response
@@ -69,13 +68,14 @@ impl Printable for UserInfo<'_> {
         lines.line(format_args!("Roles:{roles}"));
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.response.write(out);
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.response.encode_to_vec())
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(self.response);
+        true
     }
 }
 
@@ -89,7 +89,7 @@ pub struct RoleInfo<'a> {
 }
 
 impl Printable for RoleInfo<'_> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(format_args!("Role {}", self.name));
         // The `root` role has no stored permissions, but implicitly has all of them.
         let all = [Permission {
@@ -111,7 +111,7 @@ impl Printable for RoleInfo<'_> {
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.response.header.as_ref());
         for permission in &self.response.perm {
             let kind = permission.perm_type().as_str_name();
@@ -122,17 +122,18 @@ impl Printable for RoleInfo<'_> {
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.response.write(out);
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.response.encode_to_vec())
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(self.response);
+        true
     }
 }
 
-fn push_permission(permission: &Permission, lines: &mut Lines) {
+fn push_permission(permission: &Permission, lines: &mut Lines<'_>) {
     let key = &permission.key[..];
     let end = &permission.range_end[..];
     lines.bytes(b"\t");
@@ -149,7 +150,7 @@ fn push_permission(permission: &Permission, lines: &mut Lines) {
     lines.bytes(b"\n");
 }
 
-fn push_interval(key: &[u8], end: &[u8], lines: &mut Lines) {
+fn push_interval(key: &[u8], end: &[u8], lines: &mut Lines<'_>) {
     lines.bytes(b"[");
     lines.bytes(key);
     lines.bytes(b", ");
@@ -163,15 +164,16 @@ fn push_interval(key: &[u8], end: &[u8], lines: &mut Lines) {
 
 /// Returns the message of `role revoke-permission`. `range_end` is the one in the request.
 pub fn permission_revoked(role: &str, key: &[u8], range_end: &[u8]) -> Vec<u8> {
-    let mut lines = Lines::new(false);
-    lines.bytes(b"Permission of ");
-    if range_end.is_empty() {
-        lines.bytes(b"key ");
-        lines.bytes(key);
-    } else {
-        lines.bytes(b"range ");
-        push_interval(key, range_end, &mut lines);
-    }
-    lines.bytes(format!(" is revoked from role {role}").as_bytes());
-    lines.out
+    Buffer::collect(|out| {
+        let mut lines = Lines::new(out, false);
+        lines.bytes(b"Permission of ");
+        if range_end.is_empty() {
+            lines.bytes(b"key ");
+            lines.bytes(key);
+        } else {
+            lines.bytes(b"range ");
+            push_interval(key, range_end, &mut lines);
+        }
+        lines.bytes(format!(" is revoked from role {role}").as_bytes());
+    })
 }

@@ -1,42 +1,48 @@
 //! Aligned columns without borders, and names that are safe to print.
 
+use std::iter::{once, repeat_n};
+
 use super::Lines;
 
 /// Returns `name` as it is if it consists of printable characters, and quoted with Go's escapes
 /// otherwise. Keys and user names come from clients, and must not control the terminal.
 pub(crate) fn printable(name: &[u8]) -> String {
-    let quoted = go_compat::quote_bytes(name);
-    let inner = &quoted[1..quoted.len() - 1];
-    if inner.as_bytes() == name {
-        inner.to_owned()
-    } else {
-        quoted
+    let mut quoted = go_compat::quote_bytes(name);
+    // Every escape is longer than what it stands for.
+    if quoted.len() == name.len() + 2 {
+        quoted.pop();
+        quoted.remove(0);
     }
+    quoted
 }
 
-/// Adds a heading line and the rows. The first `numbers` columns are aligned to the right.
+/// Adds a heading line and the rows. The first `numbers` columns are aligned to the right. It goes
+/// through the rows twice, and holds none.
 pub(crate) fn write<const N: usize>(
-    lines: &mut Lines,
+    lines: &mut Lines<'_>,
     headings: [&str; N],
     numbers: usize,
-    rows: impl IntoIterator<Item = [String; N]>,
+    rows: impl Iterator<Item = [String; N]> + Clone,
 ) {
-    let rows: Vec<_> = [headings.map(str::to_uppercase)]
-        .into_iter()
-        .chain(rows)
-        .collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: [usize; N] = std::array::from_fn(|column| width(column).unwrap_or(0));
-    for row in &rows {
-        let cells = row.iter().zip(widths).enumerate();
-        let cells = cells.map(|(column, (cell, width))| {
-            let padding = " ".repeat(width - cell.chars().count());
-            match column {
-                _ if column < numbers => padding + cell,
-                _ if column + 1 < N => cell.clone() + &padding,
-                _ => cell.clone(),
-            }
-        });
-        lines.line(cells.collect::<Vec<_>>().join("  "));
+    let rows = once(headings.map(str::to_uppercase)).chain(rows);
+    let widths = rows.clone().fold([0; N], |widths, row| {
+        std::array::from_fn(|column| row[column].chars().count().max(widths[column]))
+    });
+    let mut text = String::new();
+    for row in rows {
+        text.clear();
+        for (column, (cell, width)) in row.iter().zip(widths).enumerate() {
+            let padding = width - cell.chars().count();
+            let (left, right) = match column {
+                _ if column < numbers => (padding, 0),
+                _ if column + 1 < N => (0, padding),
+                _ => (0, 0),
+            };
+            text.extend(repeat_n(' ', left));
+            text.push_str(cell);
+            text.extend(repeat_n(' ', right));
+            text.push_str(if column + 1 < N { "  " } else { "\n" });
+        }
+        lines.bytes(text.as_bytes());
     }
 }

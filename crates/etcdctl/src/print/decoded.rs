@@ -11,7 +11,7 @@ use api::mvccpb::Event;
 use kube_objects::{ManagedFields, Pair};
 
 use super::kv::watch_json;
-use super::{Json, JsonFields, Lines, Object, Printable, ValuesOnly};
+use super::{Buffer, Json, JsonFields, Lines, Object, Printable, ValuesOnly};
 
 /// A response, or a part of one, whose Kubernetes objects are printed in readable form.
 #[derive(Debug)]
@@ -26,12 +26,12 @@ pub fn as_pair(kv: &RawKv) -> Pair<'_> {
     }
 }
 
-fn document(lines: &mut Lines, title: impl Display, pair: Pair<'_>) {
+fn document(lines: &mut Lines<'_>, title: impl Display, pair: Pair<'_>) {
     lines.line(format_args!("---\n# {title}"));
     value(lines, pair, ManagedFields::Folded);
 }
 
-fn value(lines: &mut Lines, pair: Pair<'_>, managed_fields: ManagedFields) {
+fn value(lines: &mut Lines<'_>, pair: Pair<'_>, managed_fields: ManagedFields) {
     if !lines.is_hex() {
         lines.bytes(pair.to_text(managed_fields).as_bytes());
     } else if let Some(yaml) = pair.to_yaml(managed_fields) {
@@ -42,13 +42,13 @@ fn value(lines: &mut Lines, pair: Pair<'_>, managed_fields: ManagedFields) {
 }
 
 impl Printable for Decoded<'_, RangeResponse> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for pair in self.0.kvs.iter().map(as_pair) {
             document(lines, pair.printable_key(), pair);
         }
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| {
             object.field("header", &self.0.header);
             object.field("kvs", &self.0.kvs.iter().map(Decoded).collect::<Vec<_>>());
@@ -61,7 +61,7 @@ impl Printable for Decoded<'_, RangeResponse> {
 
 /// One object is printed exactly as by `kubectl get -o yaml`.
 impl Printable for Decoded<'_, ValuesOnly<'_>> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for (at, kv) in self.0.0.kvs.iter().enumerate() {
             if at > 0 {
                 lines.line("---");
@@ -72,7 +72,7 @@ impl Printable for Decoded<'_, ValuesOnly<'_>> {
 }
 
 impl Printable for Decoded<'_, WatchResponse> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for event in &self.0.events {
             let kind = event.r#type().as_str_name();
             for (prefix, kv) in [("before ", &event.prev_kv), ("", &event.kv)] {
@@ -84,7 +84,7 @@ impl Printable for Decoded<'_, WatchResponse> {
         }
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         watch_json(self.0, &self.0.events.iter().map(Decoded).collect(), out);
         true
     }
@@ -113,7 +113,7 @@ impl JsonFields for Decoded<'_, RawKv> {
 struct Verbatim(String);
 
 impl Json for Verbatim {
-    fn write(&self, out: &mut String) {
-        out.push_str(&self.0);
+    fn write(&self, out: &mut Buffer) {
+        out.push(&self.0);
     }
 }

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::columns::printable;
-use super::{Format, Lines, Style, UnsupportedFormat};
+use super::{Buffer, Format, Lines, Style, UnsupportedFormat};
 
 /// What a group of members has under a key.
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl DiffReport {
     pub fn difference(&mut self, out: &mut impl Write, found: &Difference<'_>) -> io::Result<()> {
         self.differing_keys += 1;
         if self.style.format == Format::Simple {
-            return out.write_all(&self.lines(found).out);
+            return out.write_all(&Buffer::collect(|text| self.lines(found, text)));
         }
         let separator = match self.differing_keys {
             1 => r#"{"differences":["#,
@@ -177,8 +177,8 @@ impl DiffReport {
         writeln!(out, "}}")
     }
 
-    fn lines(&self, found: &Difference<'_>) -> Lines {
-        let mut lines = Lines::new(self.style.hex);
+    fn lines(&self, found: &Difference<'_>, out: &mut Buffer) {
+        let mut lines = Lines::new(out, self.style.hex);
         add_data(&mut lines, found.key());
         for holding in &found.0 {
             let members = holding.members.join(", ");
@@ -203,7 +203,6 @@ impl DiffReport {
                 add_data(&mut lines, &pair.value);
             }
         }
-        lines
     }
 
     fn json(&self, found: &Difference<'_>) -> Value {
@@ -233,7 +232,7 @@ impl DiffReport {
 }
 
 /// Adds a key or value as exactly one line.
-fn add_data(lines: &mut Lines, data: &[u8]) {
+fn add_data(lines: &mut Lines<'_>, data: &[u8]) {
     if lines.is_hex() {
         lines.data(data);
     } else {

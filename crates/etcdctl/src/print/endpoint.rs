@@ -5,7 +5,7 @@ use cli::Table;
 use go_compat::Hex;
 use go_compat::human_bytes;
 
-use super::{Fields, Json, JsonFields, Lines, Object, Printable};
+use super::{Buffer, Fields, Json, JsonFields, Lines, Object, Printable};
 
 /// The result of a health check of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,13 +39,13 @@ impl EndpointHealth {
 }
 
 impl Printable for Vec<EndpointHealth> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for health in self {
             lines.line(health.line());
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         for health in self {
             fields.quoted("Endpoint", &health.endpoint);
             fields.value("Health", health.health);
@@ -56,7 +56,7 @@ impl Printable for Vec<EndpointHealth> {
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.write(out);
         true
     }
@@ -124,13 +124,13 @@ impl EndpointStatus {
 }
 
 impl Printable for Vec<EndpointStatus> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for status in self {
             lines.line(status.row().join(", "));
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         for EndpointStatus { endpoint, status } in self {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
             fields.header(status.header.as_ref());
@@ -152,7 +152,7 @@ impl Printable for Vec<EndpointStatus> {
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         super::json::NullIfEmpty(self).write(out);
         true
     }
@@ -207,13 +207,13 @@ impl EndpointHash {
 }
 
 impl Printable for Vec<EndpointHash> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for hash in self {
             lines.line(hash.row().join(", "));
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         for EndpointHash { endpoint, hash } in self {
             fields.header(hash.header.as_ref());
             fields.quoted("Endpoint", endpoint);
@@ -224,7 +224,7 @@ impl Printable for Vec<EndpointHash> {
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         super::json::NullIfEmpty(self).write(out);
         true
     }

@@ -1,47 +1,77 @@
 //! The `fields` output format: one `"Name" : value` per line.
 
+use core::fmt::NumBuffer;
 use std::fmt::Display;
-use std::io::Write as _;
 
 use api::RawKv;
 use api::etcdserverpb::ResponseHeader;
-use go_compat::{Hex, quote_bytes};
+use go_compat::{Hex, push_quoted};
 
-use super::LeaseId;
+use super::{Buffer, LeaseId};
 
-/// Output buffer for the `fields` format.
+const PAIR_NAMES: [&str; 6] = [
+    "Key",
+    "CreateRevision",
+    "ModRevision",
+    "Version",
+    "Value",
+    "Lease",
+];
+const PREVIOUS_PAIR_NAMES: [&str; 6] = [
+    "PrevKey",
+    "PrevCreateRevision",
+    "PrevModRevision",
+    "PrevVersion",
+    "PrevValue",
+    "PrevLease",
+];
+
+/// Writer of the `fields` format.
 #[derive(Debug)]
-pub struct Fields {
-    pub(super) out: Vec<u8>,
+pub struct Fields<'a> {
+    out: &'a mut Buffer,
     hex: bool,
 }
 
-impl Fields {
-    /// Creates an empty buffer. `hex` applies to cluster, member and lease IDs.
-    pub const fn new(hex: bool) -> Self {
-        Self {
-            out: Vec::new(),
-            hex,
-        }
+impl<'a> Fields<'a> {
+    /// Creates a writer that adds to `out`. `hex` applies to cluster, member and lease IDs.
+    pub const fn new(out: &'a mut Buffer, hex: bool) -> Self {
+        Self { out, hex }
+    }
+
+    fn line(&mut self, name: &str, add_value: impl FnOnce(&mut Buffer)) {
+        self.out.push("\"");
+        self.out.push(name);
+        self.out.push("\" : ");
+        add_value(self.out);
+        self.out.push("\n");
     }
 
     /// Adds an unquoted value, such as a number or a boolean.
     pub fn value(&mut self, name: &str, value: impl Display) {
-        // Writing to memory does not fail.
-        let _ = writeln!(self.out, "\"{name}\" : {value}");
+        self.line(name, |out| out.text(value));
+    }
+
+    /// Like [`Fields::value`], but faster.
+    fn number(&mut self, name: &str, number: i64) {
+        self.line(name, |out| {
+            out.push(number.format_into(&mut NumBuffer::new()))
+        });
     }
 
     /// Adds a quoted string.
     pub fn quoted(&mut self, name: &str, quoted: impl AsRef<[u8]>) {
-        self.value(name, quote_bytes(quoted.as_ref()));
+        self.line(name, |out| out.encode(quoted.as_ref(), push_quoted));
     }
 
     /// Adds several quoted strings on one line.
     pub fn list(&mut self, name: &str, texts: &[String]) {
-        let texts: Vec<_> = texts.iter().map(|text| go_compat::quote(text)).collect();
-        let texts = texts.iter().flat_map(|text| [" ", text]);
-        // Writing to memory does not fail.
-        let _ = writeln!(self.out, "\"{name}\" :{}", texts.collect::<String>());
+        self.out.text(format_args!("\"{name}\" :"));
+        for text in texts {
+            self.out.push(" ");
+            self.out.encode(text.as_bytes(), push_quoted);
+        }
+        self.out.push("\n");
     }
 
     /// Adds a cluster or member ID.
@@ -58,7 +88,7 @@ impl Fields {
         if self.hex {
             self.value(name, LeaseId(id));
         } else {
-            self.value(name, id);
+            self.number(name, id);
         }
     }
 
@@ -73,19 +103,28 @@ impl Fields {
         self.value("RaftTerm", header.raft_term);
     }
 
-    /// Adds a key-value pair, with `prefix` before each field name.
-    pub fn kv(&mut self, prefix: &str, kv: &RawKv) {
+    /// Adds a key-value pair.
+    pub fn kv(&mut self, kv: &RawKv) {
+        self.pair(&PAIR_NAMES, kv);
+    }
+
+    /// Adds the key-value pair from before a change.
+    pub fn previous_kv(&mut self, kv: &RawKv) {
+        self.pair(&PREVIOUS_PAIR_NAMES, kv);
+    }
+
+    fn pair(&mut self, [key, created, modified, version, value, lease]: &[&str; 6], kv: &RawKv) {
         let kv = kv.to_kv();
-        self.quoted(&format!("{prefix}Key"), &kv.key);
-        self.value(&format!("{prefix}CreateRevision"), kv.create_revision);
-        self.value(&format!("{prefix}ModRevision"), kv.mod_revision);
-        self.value(&format!("{prefix}Version"), kv.version);
-        self.quoted(&format!("{prefix}Value"), &kv.value);
-        self.lease(&format!("{prefix}Lease"), kv.lease);
+        self.quoted(key, &kv.key);
+        self.number(created, kv.create_revision);
+        self.number(modified, kv.mod_revision);
+        self.number(version, kv.version);
+        self.quoted(value, &kv.value);
+        self.lease(lease, kv.lease);
     }
 
     /// Adds an empty line, which ends a group of fields.
     pub fn blank_line(&mut self) {
-        self.out.push(b'\n');
+        self.out.push("\n");
     }
 }

@@ -2,14 +2,16 @@
 //! `.proto` files, zero values omitted, numbers unquoted, bytes in Base64, and `<`, `>` and `&`
 //! escaped.
 
+use core::fmt::NumBuffer;
+
 use api::RawKv;
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use go_compat::{Escape, push_json_string};
+use go_compat::{Escape, push_base64, push_json_string};
+
+use super::Buffer;
 
 /// A JSON value.
 pub trait Json {
@@ -19,7 +21,7 @@ pub trait Json {
     }
 
     /// Appends the value.
-    fn write(&self, out: &mut String);
+    fn write(&self, out: &mut Buffer);
 }
 
 /// A type that is encoded as a JSON object.
@@ -31,17 +33,17 @@ pub trait JsonFields {
 /// An object that is being written.
 #[derive(Debug)]
 pub struct Object<'a> {
-    out: &'a mut String,
+    out: &'a mut Buffer,
     empty: bool,
 }
 
 impl Object<'_> {
     /// Writes a complete object whose content `fields` adds.
-    pub fn write(out: &mut String, fields: impl FnOnce(&mut Object<'_>)) {
-        out.push('{');
+    pub fn write(out: &mut Buffer, fields: impl FnOnce(&mut Object<'_>)) {
+        out.push("{");
         let mut object = Object { out, empty: true };
         fields(&mut object);
-        object.out.push('}');
+        object.out.push("}");
     }
 
     /// Adds a field unless it is zero.
@@ -54,18 +56,18 @@ impl Object<'_> {
     /// Adds a field even if it is zero.
     pub fn always(&mut self, name: &str, value: &impl Json) {
         if !self.empty {
-            self.out.push(',');
+            self.out.push(",");
         }
         self.empty = false;
-        self.out.push('"');
-        self.out.push_str(name);
-        self.out.push_str("\":");
+        self.out.push("\"");
+        self.out.push(name);
+        self.out.push("\":");
         value.write(self.out);
     }
 }
 
 impl<T: JsonFields> Json for T {
-    fn write(&self, out: &mut String) {
+    fn write(&self, out: &mut Buffer) {
         Object::write(out, |object| self.members(object));
     }
 }
@@ -77,10 +79,8 @@ macro_rules! numbers {
                 *self == 0
             }
 
-            fn write(&self, out: &mut String) {
-                use std::fmt::Write as _;
-                // Writing to a string does not fail.
-                let _ = write!(out, "{self}");
+            fn write(&self, out: &mut Buffer) {
+                out.push(self.format_into(&mut NumBuffer::new()));
             }
         }
     )*};
@@ -93,8 +93,8 @@ impl Json for bool {
         !self
     }
 
-    fn write(&self, out: &mut String) {
-        out.push_str(if *self { "true" } else { "false" });
+    fn write(&self, out: &mut Buffer) {
+        out.push(if *self { "true" } else { "false" });
     }
 }
 
@@ -103,8 +103,10 @@ impl Json for String {
         self.is_empty()
     }
 
-    fn write(&self, out: &mut String) {
-        push_json_string(out, self, Escape::Html);
+    fn write(&self, out: &mut Buffer) {
+        let mut text = String::new();
+        push_json_string(&mut text, self, Escape::Html);
+        out.push(text);
     }
 }
 
@@ -113,10 +115,10 @@ impl Json for Bytes {
         self.is_empty()
     }
 
-    fn write(&self, out: &mut String) {
-        out.push('"');
-        STANDARD.encode_string(self, out);
-        out.push('"');
+    fn write(&self, out: &mut Buffer) {
+        out.push("\"");
+        out.encode(self, push_base64);
+        out.push("\"");
     }
 }
 
@@ -126,10 +128,10 @@ impl<T: Json> Json for Option<T> {
         self.is_none()
     }
 
-    fn write(&self, out: &mut String) {
+    fn write(&self, out: &mut Buffer) {
         match self {
             Some(value) => value.write(out),
-            None => out.push_str("null"),
+            None => out.push("null"),
         }
     }
 }
@@ -139,15 +141,15 @@ impl<T: Json> Json for Vec<T> {
         self.is_empty()
     }
 
-    fn write(&self, out: &mut String) {
-        out.push('[');
+    fn write(&self, out: &mut Buffer) {
+        out.push("[");
         for (index, value) in self.iter().enumerate() {
             if index > 0 {
-                out.push(',');
+                out.push(",");
             }
             value.write(out);
         }
-        out.push(']');
+        out.push("]");
     }
 }
 
@@ -155,9 +157,9 @@ impl<T: Json> Json for Vec<T> {
 pub struct NullIfEmpty<'a, T>(pub &'a Vec<T>);
 
 impl<T: Json> Json for NullIfEmpty<'_, T> {
-    fn write(&self, out: &mut String) {
+    fn write(&self, out: &mut Buffer) {
         if self.0.is_empty() {
-            out.push_str("null");
+            out.push("null");
         } else {
             self.0.write(out);
         }

@@ -1,33 +1,49 @@
 //! Output of `get`, `put`, `del`, `txn` and `watch`.
+//!
+//! A response with a list is written in the `protobuf` format as the fields before the list, each
+//! element, and the fields after it. Together they are its ordinary encoding.
 
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse, WatchResponse,
 };
 use api::mvccpb::event::EventType;
-use prost::Message as _;
 
 use super::json::NullIfEmpty;
-use super::{Fields, Json, Lines, Object, Printable, as_message};
+use super::{Buffer, Fields, Json, Lines, Object, Printable, as_message};
 
 impl Printable for RangeResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for kv in &self.kvs {
             lines.pair(kv);
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         for kv in &self.kvs {
-            fields.kv("", kv);
+            fields.kv(kv);
         }
         fields.value("More", self.more);
         fields.value("Count", self.count);
         true
     }
 
-    as_message!();
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
+        self.write(out);
+        true
+    }
+
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.messages(1, self.header.as_slice());
+        out.messages(2, &self.kvs);
+        out.message(&Self {
+            more: self.more,
+            count: self.count,
+            ..Self::default()
+        });
+        true
+    }
 }
 
 /// The output of `get --print-value-only`.
@@ -35,7 +51,7 @@ impl Printable for RangeResponse {
 pub struct ValuesOnly<'a>(pub &'a RangeResponse);
 
 impl Printable for ValuesOnly<'_> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for kv in &self.0.kvs {
             lines.data(kv.value_slice());
         }
@@ -43,17 +59,17 @@ impl Printable for ValuesOnly<'_> {
 }
 
 impl Printable for PutResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line("OK");
         if let Some(previous) = &self.prev_kv {
             lines.pair(previous);
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         if let Some(previous) = &self.prev_kv {
-            fields.kv("Prev", previous);
+            fields.previous_kv(previous);
         }
         true
     }
@@ -62,27 +78,39 @@ impl Printable for PutResponse {
 }
 
 impl Printable for DeleteRangeResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(self.deleted);
         for previous in &self.prev_kvs {
             lines.pair(previous);
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         fields.value("Deleted", self.deleted);
         for previous in &self.prev_kvs {
-            fields.kv("Prev", previous);
+            fields.previous_kv(previous);
         }
         true
     }
 
-    as_message!();
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
+        self.write(out);
+        true
+    }
+
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&Self {
+            prev_kvs: Vec::new(),
+            ..*self
+        });
+        out.messages(3, &self.prev_kvs);
+        true
+    }
 }
 
 impl Printable for TxnResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
         for response in self.responses.iter().filter_map(op_response) {
             lines.line("");
@@ -90,7 +118,7 @@ impl Printable for TxnResponse {
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         fields.value("Succeeded", self.succeeded);
         self.responses
@@ -99,7 +127,31 @@ impl Printable for TxnResponse {
             .all(|response| response.fields(fields))
     }
 
-    as_message!();
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
+        self.write(out);
+        true
+    }
+
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&Self {
+            responses: Vec::new(),
+            ..*self
+        });
+        for operation in &self.responses {
+            out.announce(3, operation);
+            match &operation.response {
+                Some(Response::ResponseRange(range)) => out.announce(1, range),
+                Some(Response::ResponsePut(put)) => out.announce(2, put),
+                Some(Response::ResponseDeleteRange(delete)) => out.announce(3, delete),
+                Some(Response::ResponseTxn(txn)) => out.announce(4, txn),
+                None => {}
+            }
+            if let Some(response) = op_response(operation) {
+                response.protobuf(out);
+            }
+        }
+        true
+    }
 }
 
 /// Returns the response to one operation of a txn.
@@ -113,7 +165,7 @@ fn op_response(operation: &api::etcdserverpb::ResponseOp) -> Option<&dyn Printab
 }
 
 impl Printable for WatchResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for event in &self.events {
             lines.line(event.r#type().as_str_name());
             if let Some(previous) = &event.prev_kv {
@@ -123,38 +175,40 @@ impl Printable for WatchResponse {
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         for event in &self.events {
             let kind = EventType::try_from(event.r#type).unwrap_or_default();
             fields.value("Type", kind.as_str_name());
             if let Some(previous) = &event.prev_kv {
-                fields.kv("Prev", previous);
+                fields.previous_kv(previous);
             }
-            fields.kv("", event.kv.as_ref().unwrap_or(&api::RawKv::default()));
+            fields.kv(event.kv.as_ref().unwrap_or(&api::RawKv::default()));
         }
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         watch_json(self, &self.events, out);
         true
     }
 
     /// Omits the watch ID and the cancel reason.
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        let printed = Self {
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&Self {
             watch_id: 0,
             cancel_reason: String::new(),
             fragment: false,
-            ..self.clone()
-        };
-        Some(printed.encode_to_vec())
+            events: Vec::new(),
+            ..*self
+        });
+        out.messages(11, &self.events);
+        true
     }
 }
 
 /// Uses the layout of the Go client's `WatchResponse`, not that of the protobuf message.
-pub(super) fn watch_json(response: &WatchResponse, events: &Vec<impl Json>, out: &mut String) {
+pub(super) fn watch_json(response: &WatchResponse, events: &Vec<impl Json>, out: &mut Buffer) {
     Object::write(out, |object| {
         object.always("Header", &response.header);
         object.always("Events", &NullIfEmpty(events));

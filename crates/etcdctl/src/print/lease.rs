@@ -9,10 +9,9 @@ use api::etcdserverpb::{
     LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse,
     ResponseHeader,
 };
-use prost::Message as _;
 
 use super::json::NullIfEmpty;
-use super::{Fields, JsonFields, Lines, Object, Printable};
+use super::{Buffer, Fields, JsonFields, Lines, Object, Printable};
 
 /// A lease ID as users see and type it: 16 characters of hexadecimal, including any minus sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,25 +32,21 @@ fn header_members(header: Option<&ResponseHeader>, object: &mut Object<'_>) {
     }
 }
 
-fn encoded(header: Option<&ResponseHeader>) -> Vec<u8> {
-    header.copied().unwrap_or_default().encode_to_vec()
-}
-
 impl Printable for LeaseGrantResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let id = LeaseId(self.id);
         let ttl = self.ttl;
         lines.line(format_args!("lease {id} granted with TTL({ttl}s)"));
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         fields.lease("ID", self.id);
         fields.value("TTL", self.ttl);
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| {
             header_members(self.header.as_ref(), object);
             object.always("ID", &self.id);
@@ -61,26 +56,27 @@ impl Printable for LeaseGrantResponse {
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(encoded(self.header.as_ref()))
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&self.header.unwrap_or_default());
+        true
     }
 }
 
 impl Printable for LeaseKeepAliveResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let id = LeaseId(self.id);
         let ttl = self.ttl;
         lines.line(format_args!("lease {id} keepalived with TTL({ttl})"));
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         fields.lease("ID", self.id);
         fields.value("TTL", self.ttl);
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| {
             header_members(self.header.as_ref(), object);
             object.always("ID", &self.id);
@@ -89,8 +85,9 @@ impl Printable for LeaseKeepAliveResponse {
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(encoded(self.header.as_ref()))
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&self.header.unwrap_or_default());
+        true
     }
 }
 
@@ -104,7 +101,7 @@ pub struct LeaseTimeToLive<'a> {
 }
 
 impl Printable for LeaseTimeToLive<'_> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let response = self.response;
         let id = LeaseId(response.id);
         let ttl = response.ttl;
@@ -117,13 +114,18 @@ impl Printable for LeaseTimeToLive<'_> {
         );
         if self.keys {
             lines.bytes(b", attached keys([");
-            lines.bytes(&response.keys.join(&b' '));
+            for (at, key) in response.keys.iter().enumerate() {
+                if at > 0 {
+                    lines.bytes(b" ");
+                }
+                lines.bytes(key);
+            }
             lines.bytes(b"])");
         }
         lines.bytes(b"\n");
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.response.header.as_ref());
         fields.lease("ID", self.response.id);
         fields.value("TTL", self.response.ttl);
@@ -134,7 +136,7 @@ impl Printable for LeaseTimeToLive<'_> {
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| {
             header_members(self.response.header.as_ref(), object);
             object.always("id", &self.response.id);
@@ -145,20 +147,21 @@ impl Printable for LeaseTimeToLive<'_> {
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(encoded(self.response.header.as_ref()))
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&self.response.header.unwrap_or_default());
+        true
     }
 }
 
 impl Printable for LeaseLeasesResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(format_args!("found {} leases", self.leases.len()));
         for lease in &self.leases {
             lines.line(LeaseId(lease.id));
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         for lease in &self.leases {
             fields.lease("ID", lease.id);
@@ -166,7 +169,7 @@ impl Printable for LeaseLeasesResponse {
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| {
             header_members(self.header.as_ref(), object);
             object.always("leases", &self.leases);
@@ -174,8 +177,9 @@ impl Printable for LeaseLeasesResponse {
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(encoded(self.header.as_ref()))
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&self.header.unwrap_or_default());
+        true
     }
 }
 

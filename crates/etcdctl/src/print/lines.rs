@@ -1,24 +1,23 @@
 //! The `simple` output format: human-readable text.
 
 use std::fmt::Display;
-use std::io::Write as _;
 
 use api::RawKv;
+use go_compat::push_hex_escapes;
 
-/// Output buffer for the `simple` format.
+use super::Buffer;
+
+/// Writer of the `simple` format.
 #[derive(Debug)]
-pub struct Lines {
-    pub(super) out: Vec<u8>,
+pub struct Lines<'a> {
+    out: &'a mut Buffer,
     hex: bool,
 }
 
-impl Lines {
-    /// Creates an empty buffer. `hex` applies to keys and values.
-    pub const fn new(hex: bool) -> Self {
-        Self {
-            out: Vec::new(),
-            hex,
-        }
+impl<'a> Lines<'a> {
+    /// Creates a writer that adds to `out`. `hex` applies to keys and values.
+    pub const fn new(out: &'a mut Buffer, hex: bool) -> Self {
+        Self { out, hex }
     }
 
     /// Returns whether keys and values are printed in hexadecimal.
@@ -28,29 +27,23 @@ impl Lines {
 
     /// Adds a line.
     pub fn line(&mut self, text: impl Display) {
-        // Writing to memory does not fail.
-        let _ = writeln!(self.out, "{text}");
+        self.out.text(text);
+        self.out.push("\n");
     }
 
     /// Adds raw bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.out.extend_from_slice(bytes);
+        self.out.push(bytes);
     }
 
     /// Adds a key or value as a line.
     pub fn data(&mut self, data: &[u8]) {
         if self.hex {
-            const DIGITS: &[u8; 16] = b"0123456789abcdef";
-            self.out.reserve(4 * data.len());
-            for byte in data {
-                let digit = |half: u8| DIGITS[usize::from(half)];
-                let escape = [b'\\', b'x', digit(byte >> 4), digit(byte & 15)];
-                self.out.extend(escape);
-            }
+            self.out.encode(data, push_hex_escapes);
         } else {
-            self.bytes(data);
+            self.out.push(data);
         }
-        self.out.push(b'\n');
+        self.out.push("\n");
     }
 
     /// Adds a line for the key and one for the value.

@@ -4,18 +4,17 @@ use api::etcdserverpb::{
     AlarmMember, AlarmResponse, AlarmType, DowngradeResponse, MoveLeaderResponse, ResponseHeader,
 };
 use go_compat::Hex;
-use prost::Message as _;
 
-use super::{Fields, Json, Lines, Object, Printable, as_message};
+use super::{Buffer, Fields, Json, Lines, Object, Printable, as_message};
 
 impl Printable for AlarmResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for alarm in &self.alarms {
             lines.line(proto_text(alarm));
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         for alarm in &self.alarms {
             fields.id("MemberID", alarm.member_id);
@@ -56,7 +55,7 @@ pub struct LeaderMoved {
 }
 
 impl Printable for LeaderMoved {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(format_args!(
             "Leadership transferred from {} to {}",
             Hex(self.from),
@@ -64,13 +63,14 @@ impl Printable for LeaderMoved {
         ));
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| object.field("header", &self.response.header));
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.response.encode_to_vec())
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(&self.response);
+        true
     }
 }
 
@@ -84,20 +84,21 @@ pub struct Downgraded<'a> {
 }
 
 impl Printable for Downgraded<'_> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.line(format_args!(
             "Downgrade {} success, cluster version {}",
             self.action, self.response.version
         ));
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.response.write(out);
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.response.encode_to_vec())
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(self.response);
+        true
     }
 }
 
@@ -117,24 +118,25 @@ impl Acknowledged {
 }
 
 impl Printable for Acknowledged {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         lines.bytes(&self.message);
         lines.bytes(b"\n");
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         true
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         Object::write(out, |object| object.field("header", &self.header));
         true
     }
 
     /// All such responses have the header as their first field, so any of their types encodes it.
-    fn protobuf(&self) -> Option<Vec<u8>> {
+    fn protobuf(&self, out: &mut Buffer) -> bool {
         let header = self.header;
-        Some(MoveLeaderResponse { header }.encode_to_vec())
+        out.message(&MoveLeaderResponse { header });
+        true
     }
 }

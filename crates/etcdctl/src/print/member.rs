@@ -6,18 +6,17 @@ use api::etcdserverpb::{
 };
 use cli::Table;
 use go_compat::Hex;
-use prost::Message as _;
 
-use super::{Fields, Json, JsonFields, Lines, Object, Printable};
+use super::{Buffer, Fields, Json, JsonFields, Lines, Object, Printable};
 
 impl Printable for MemberListResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         for member in &self.members {
             lines.line(row(member).join(", "));
         }
     }
 
-    fn fields(&self, fields: &mut Fields) -> bool {
+    fn fields(&self, fields: &mut Fields<'_>) -> bool {
         fields.header(self.header.as_ref());
         for member in &self.members {
             fields.id("ID", member.id);
@@ -34,7 +33,7 @@ impl Printable for MemberListResponse {
         true
     }
 
-    fn json(&self, hex: bool, out: &mut String) -> bool {
+    fn json(&self, hex: bool, out: &mut Buffer) -> bool {
         if hex {
             write_hex(self.header.as_ref(), |_| (), &self.members, out);
         } else {
@@ -43,8 +42,9 @@ impl Printable for MemberListResponse {
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.encode_to_vec())
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(self);
+        true
     }
 
     fn table(&self) -> Option<Table> {
@@ -78,7 +78,7 @@ fn row(member: &Member) -> [String; 6] {
 }
 
 impl Printable for MemberAddResponse {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let member = self.member.clone().unwrap_or_default();
         let role = if member.is_learner { "as learner " } else { "" };
         let cluster = cluster(self.header.as_ref());
@@ -88,7 +88,7 @@ impl Printable for MemberAddResponse {
         ));
     }
 
-    fn json(&self, hex: bool, out: &mut String) -> bool {
+    fn json(&self, hex: bool, out: &mut Buffer) -> bool {
         if hex {
             let added = |object: &mut Object<'_>| {
                 object.always("member", &self.member.as_ref().map(HexMember));
@@ -100,8 +100,9 @@ impl Printable for MemberAddResponse {
         true
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.encode_to_vec())
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        out.message(self);
+        true
     }
 }
 
@@ -143,7 +144,7 @@ impl MemberChanged {
 }
 
 impl Printable for MemberChanged {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let cluster = cluster(self.list.header.as_ref());
         lines.line(format_args!(
             "Member {:16x} {} cluster {cluster:16x}",
@@ -151,12 +152,12 @@ impl Printable for MemberChanged {
         ));
     }
 
-    fn json(&self, hex: bool, out: &mut String) -> bool {
+    fn json(&self, hex: bool, out: &mut Buffer) -> bool {
         self.list.json(hex, out)
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        self.list.protobuf()
+    fn protobuf(&self, out: &mut Buffer) -> bool {
+        self.list.protobuf(out)
     }
 }
 
@@ -169,7 +170,7 @@ fn write_hex(
     header: Option<&ResponseHeader>,
     added: impl FnOnce(&mut Object<'_>),
     members: &[Member],
-    out: &mut String,
+    out: &mut Buffer,
 ) {
     Object::write(out, |object| {
         object.always("header", &header.map(HexHeader));

@@ -1,10 +1,11 @@
 //! Output formats, selected with `--write-out` and `--hex`.
 //!
-//! This module only converts responses to bytes and does no I/O. [`Printable`] is implemented
-//! directly for an API message where that suffices, and otherwise for a wrapper that adds the
-//! missing context.
+//! This module converts responses to bytes, which a [`Buffer`] passes on as it fills. [`Printable`]
+//! is implemented directly for an API message where that suffices, and otherwise for a wrapper that
+//! adds the missing context.
 
 mod auth;
+mod buffer;
 mod columns;
 mod decoded;
 mod diff;
@@ -24,6 +25,7 @@ mod usage;
 use std::fmt;
 
 pub use auth::{RoleInfo, UserInfo, permission_revoked};
+pub use buffer::Buffer;
 pub(crate) use columns::{printable, write as write_columns};
 pub use decoded::{Decoded, as_pair};
 pub use diff::{DiffReport, DiffSummary, Difference, Holding};
@@ -89,6 +91,12 @@ impl fmt::Display for UnsupportedFormat {
 
 impl std::error::Error for UnsupportedFormat {}
 
+impl From<UnsupportedFormat> for cli::Failure {
+    fn from(error: UnsupportedFormat) -> Self {
+        Self::new(cli::exit::BAD_FEATURE, error)
+    }
+}
+
 /// Output options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Style {
@@ -99,50 +107,57 @@ pub struct Style {
 }
 
 impl Style {
-    /// Returns the bytes to write to standard output.
-    pub fn print(self, response: &dyn Printable) -> Result<Vec<u8>, UnsupportedFormat> {
-        let printed = match self.format {
+    /// Adds a response to `out`. It adds nothing if the format is unsupported.
+    pub fn write(
+        self,
+        response: &dyn Printable,
+        out: &mut Buffer,
+    ) -> Result<(), UnsupportedFormat> {
+        let is_supported = match self.format {
             Format::Simple => {
-                let mut lines = Lines::new(self.hex);
-                response.simple(&mut lines);
-                Some(lines.out)
+                response.simple(&mut Lines::new(out, self.hex));
+                true
             }
-            Format::Fields => {
-                let mut fields = Fields::new(self.hex);
-                response.fields(&mut fields).then_some(fields.out)
-            }
-            Format::Json => {
-                let mut text = String::new();
-                response.json(self.hex, &mut text).then(|| {
-                    text.push('\n');
-                    text.into_bytes()
-                })
-            }
-            Format::Protobuf => response.protobuf(),
-            Format::Table => response.tables(),
+            Format::Fields => response.fields(&mut Fields::new(out, self.hex)),
+            Format::Json => response.json(self.hex, out),
+            Format::Protobuf => response.protobuf(out),
+            Format::Table => response.tables(&mut Lines::new(out, false)),
         };
-        printed.ok_or(UnsupportedFormat(self.format))
+        if !is_supported {
+            return Err(UnsupportedFormat(self.format));
+        }
+        if self.format == Format::Json {
+            out.push("\n");
+        }
+        Ok(())
+    }
+
+    /// Returns the whole output for a small response.
+    pub fn print(self, response: &dyn Printable) -> Result<Vec<u8>, UnsupportedFormat> {
+        let mut result = Ok(());
+        let printed = Buffer::collect(|out| result = self.write(response, out));
+        result.map(|()| printed)
     }
 }
 
 /// A response that can be printed. A format whose method is not overridden is unsupported.
 pub trait Printable {
     /// Appends the `simple` format.
-    fn simple(&self, lines: &mut Lines);
+    fn simple(&self, lines: &mut Lines<'_>);
 
     /// Appends the `fields` format. Returns `false` if it is unsupported.
-    fn fields(&self, _fields: &mut Fields) -> bool {
+    fn fields(&self, _fields: &mut Fields<'_>) -> bool {
         false
     }
 
     /// Appends the `json` format, without a newline. Returns `false` if it is unsupported.
-    fn json(&self, _hex: bool, _out: &mut String) -> bool {
+    fn json(&self, _hex: bool, _out: &mut Buffer) -> bool {
         false
     }
 
-    /// Returns the `protobuf` format, if supported.
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
+    /// Appends the `protobuf` format. Returns `false` if it is unsupported.
+    fn protobuf(&self, _out: &mut Buffer) -> bool {
+        false
     }
 
     /// Returns the `table` format, if supported.
@@ -150,23 +165,28 @@ pub trait Printable {
         None
     }
 
-    /// Renders the `table` format. A response with several tables overrides this instead of
-    /// [`Printable::table`].
-    fn tables(&self) -> Option<Vec<u8>> {
-        self.table().map(|table| table.render().into_bytes())
+    /// Appends the `table` format. Returns `false` if it is unsupported. A response with several
+    /// tables, or with a long one, overrides this instead of [`Printable::table`].
+    fn tables(&self, lines: &mut Lines<'_>) -> bool {
+        let Some(table) = self.table() else {
+            return false;
+        };
+        lines.bytes(table.render().as_bytes());
+        true
     }
 }
 
 /// Implements the `json` and `protobuf` formats for a type that is itself a protobuf message.
 macro_rules! as_message {
     () => {
-        fn json(&self, _hex: bool, out: &mut String) -> bool {
+        fn json(&self, _hex: bool, out: &mut $crate::print::Buffer) -> bool {
             $crate::print::json::Json::write(self, out);
             true
         }
 
-        fn protobuf(&self) -> Option<Vec<u8>> {
-            Some(prost::Message::encode_to_vec(self))
+        fn protobuf(&self, out: &mut $crate::print::Buffer) -> bool {
+            out.message(self);
+            true
         }
     };
 }

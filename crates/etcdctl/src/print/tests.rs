@@ -73,6 +73,93 @@ fn ranges() {
     );
 }
 
+/// Returns a response of each kind that has a list of pairs, as itself and in its encoding.
+fn large_responses() -> Vec<(Box<dyn Printable>, Vec<u8>)> {
+    use pb::response_op::Response;
+
+    fn both(response: impl Printable + prost::Message + 'static) -> (Box<dyn Printable>, Vec<u8>) {
+        let encoded = response.encode_to_vec();
+        (Box::new(response), encoded)
+    }
+    let header = Some(HEADER);
+    let kvs = vec![RawKv::encode(b"key", 1, 2, 3, &[0xff; 1000], 4); 200];
+    let events = kvs.iter().map(|kv| Event {
+        kv: Some(kv.clone()),
+        ..Default::default()
+    });
+    let watch = pb::WatchResponse {
+        header,
+        events: events.collect(),
+        ..Default::default()
+    };
+    let range = pb::RangeResponse {
+        header,
+        kvs: kvs.clone(),
+        more: true,
+        count: 300,
+    };
+    let delete = pb::DeleteRangeResponse {
+        header,
+        deleted: 200,
+        prev_kvs: kvs,
+    };
+    let responses = [
+        Some(Response::ResponseRange(range.clone())),
+        Some(Response::ResponsePut(pb::PutResponse::default())),
+        Some(Response::ResponseDeleteRange(delete.clone())),
+        Some(Response::ResponseTxn(pb::TxnResponse::default())),
+        None,
+    ];
+    let responses = responses.map(|response| pb::ResponseOp { response }).into();
+    let txn = pb::TxnResponse {
+        header,
+        succeeded: true,
+        responses,
+    };
+    vec![both(range), both(delete), both(txn), both(watch)]
+}
+
+/// A destination that reports each write, and fails once the receiver is gone.
+struct Writes(std::sync::mpsc::Sender<Vec<u8>>);
+
+impl std::io::Write for Writes {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.send(bytes.to_vec()).map_err(std::io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn large_responses_are_written_in_pieces() {
+    for (response, encoded) in large_responses() {
+        for (format, hex) in [
+            (Format::Simple, false),
+            (Format::Simple, true),
+            (Format::Fields, false),
+            (Format::Json, false),
+            (Format::Protobuf, false),
+        ] {
+            let style = Style { format, hex };
+            let (sender, receiver) = std::sync::mpsc::channel();
+            let mut out = Buffer::new(Writes(sender));
+            style.write(&*response, &mut out).unwrap();
+            out.flush().unwrap();
+            let pieces: Vec<_> = receiver.try_iter().collect();
+            assert!(pieces.iter().all(|piece| piece.len() < 70_000), "{format}");
+            assert!(pieces.concat() == style.print(&*response).unwrap());
+            assert!(format != Format::Protobuf || pieces.concat() == encoded);
+
+            drop(receiver);
+            style.write(&*response, &mut out).unwrap();
+            out.flush().unwrap_err();
+        }
+    }
+}
+
 #[test]
 fn transactions() {
     let operation = |response| pb::ResponseOp {

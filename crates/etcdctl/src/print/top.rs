@@ -9,7 +9,7 @@ use cli::Table;
 use go_compat::{GoDuration, human_bytes};
 
 use super::columns::{self, printable};
-use super::{Json, JsonFields, Lines, Object, Printable};
+use super::{Buffer, Json, JsonFields, Lines, Object, Printable};
 
 const WATCHER_HEADINGS: [&str; 5] = ["lag", "state", "client", "user", "slow watcher"];
 const REQUEST_HEADINGS: [&str; 10] = [
@@ -150,7 +150,7 @@ impl EndpointTop {
     }
 
     /// Adds the summary and each list that has entries, as tables with or without borders.
-    fn write_text(&self, lines: &mut Lines, has_borders: bool) {
+    fn write_text(&self, lines: &mut Lines<'_>, has_borders: bool) {
         let top = &self.top;
         lines.line(self.summary());
         for (heading, _, list) in self.lists() {
@@ -167,11 +167,11 @@ impl EndpointTop {
 }
 
 fn section<const N: usize>(
-    lines: &mut Lines,
+    lines: &mut Lines<'_>,
     has_borders: bool,
     headings: [&str; N],
     numbers: usize,
-    rows: impl ExactSizeIterator<Item = [String; N]>,
+    rows: impl ExactSizeIterator<Item = [String; N]> + Clone,
 ) {
     if rows.len() == 0 {
         return;
@@ -239,7 +239,7 @@ fn request_row(request: &SlowRequest) -> [String; 10] {
     ]
 }
 
-fn write_all(tops: &[EndpointTop], lines: &mut Lines, has_borders: bool) {
+fn write_all(tops: &[EndpointTop], lines: &mut Lines<'_>, has_borders: bool) {
     let sum = EndpointTop::sum(tops);
     for (number, top) in tops.iter().chain(&sum).enumerate() {
         if number > 0 {
@@ -250,19 +250,18 @@ fn write_all(tops: &[EndpointTop], lines: &mut Lines, has_borders: bool) {
 }
 
 impl Printable for Vec<EndpointTop> {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         write_all(self, lines, false);
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.write(out);
         true
     }
 
-    fn tables(&self) -> Option<Vec<u8>> {
-        let mut lines = Lines::new(false);
-        write_all(self, &mut lines, true);
-        Some(lines.out)
+    fn tables(&self, lines: &mut Lines<'_>) -> bool {
+        write_all(self, lines, true);
+        true
     }
 }
 
@@ -288,8 +287,8 @@ impl JsonFields for EndpointTop {
 }
 
 impl Json for Fraction {
-    fn write(&self, out: &mut String) {
-        out.push_str(&((self.0 * 1e4).round() / 1e4).to_string());
+    fn write(&self, out: &mut Buffer) {
+        out.text((self.0 * 1e4).round() / 1e4);
     }
 }
 

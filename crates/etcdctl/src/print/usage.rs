@@ -5,7 +5,7 @@ use cli::Table;
 use go_compat::human_bytes;
 
 use super::columns::{self, printable};
-use super::{Json, JsonFields, Lines, Object, Printable};
+use super::{Buffer, Json, JsonFields, Lines, Object, Printable};
 
 const HEADINGS: [&str; 5] = ["keys", "size", "old versions", "history size", "name"];
 const LIMIT_HEADINGS: [&str; 7] = [
@@ -59,7 +59,7 @@ impl UsageLevel {
 }
 
 impl PrefixUsage {
-    fn rows(&self) -> impl Iterator<Item = [String; 5]> {
+    fn rows(&self) -> impl Iterator<Item = [String; 5]> + Clone {
         let descendants = self.level.descendants().into_iter();
         descendants
             .map(|child| (child, printable(&child.name)))
@@ -77,7 +77,7 @@ impl PrefixUsage {
 }
 
 impl Printable for PrefixUsage {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         columns::write(lines, HEADINGS, 4, self.rows());
         if !self.limits.is_empty() {
             lines.line("");
@@ -85,17 +85,18 @@ impl Printable for PrefixUsage {
         }
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.write(out);
         true
     }
 
-    fn tables(&self) -> Option<Vec<u8>> {
-        let mut text = Table::new(HEADINGS, self.rows()).render();
+    fn tables(&self, lines: &mut Lines<'_>) -> bool {
+        let mut write = |line: &str| lines.bytes(line.as_bytes());
+        Table::stream(HEADINGS, self.rows(), &mut write);
         if !self.limits.is_empty() {
-            text += &Table::new(LIMIT_HEADINGS, self.limits.iter().map(limit_row)).render();
+            Table::stream(LIMIT_HEADINGS, self.limits.iter().map(limit_row), write);
         }
-        Some(text.into_bytes())
+        true
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tables with borders.
 
+use std::iter::repeat_n;
+
 /// A table in the style of etcd 3.7's tools: cells right-aligned, headings uppercase and centered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
@@ -13,7 +15,6 @@ impl Table {
         headings: [&str; N],
         rows: impl IntoIterator<Item = [String; N]>,
     ) -> Self {
-        let heading = |heading: &str| heading.replace('_', " ").to_uppercase();
         Self {
             headings: headings.map(heading).into(),
             rows: rows.into_iter().map(Vec::from).collect(),
@@ -22,38 +23,61 @@ impl Table {
 
     /// Renders the table with its borders.
     pub fn render(&self) -> String {
-        let width = |column: usize| {
-            let cells = self.rows.iter().map(|row| &row[column]);
-            let cells = cells.chain([&self.headings[column]]);
-            cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..self.headings.len()).map(width).collect();
-        let rule = |left, middle: &str, right| {
-            let bars: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
-            format!("{left}{}{right}\n", bars.join(middle))
-        };
-        // `format!` would panic on a width above 65,535.
-        let line = |cells: &[String], left_of: fn(usize) -> usize| {
-            let pad = |(cell, width): (&String, &usize)| {
-                let spaces = width - cell.chars().count();
-                let left = left_of(spaces);
-                [&" ".repeat(left), cell, &" ".repeat(spaces - left)]
-                    .map(String::as_str)
-                    .concat()
-            };
-            let cells: Vec<String> = cells.iter().zip(&widths).map(pad).collect();
-            format!("│ {} │\n", cells.join(" │ "))
-        };
-        let mut out = rule('┌', "┬", '┐');
-        out.push_str(&line(&self.headings, |spaces| spaces / 2));
-        if !self.rows.is_empty() {
-            out.push_str(&rule('├', "┼", '┤'));
-        }
-        for row in &self.rows {
-            out.push_str(&line(row, |spaces| spaces));
-        }
-        out + &rule('└', "┴", '┘')
+        let mut out = String::new();
+        draw(&self.headings, self.rows.iter(), |line| out.push_str(line));
+        out
     }
+
+    /// Passes each line of a table to `write`. It goes through the rows twice, and holds none.
+    pub fn stream<const N: usize>(
+        headings: [&str; N],
+        rows: impl Iterator<Item = [String; N]> + Clone,
+        write: impl FnMut(&str),
+    ) {
+        draw(&headings.map(heading), rows, write);
+    }
+}
+
+fn heading(name: &str) -> String {
+    name.replace('_', " ").to_uppercase()
+}
+
+fn draw(
+    headings: &[String],
+    rows: impl Iterator<Item: AsRef<[String]>> + Clone,
+    mut write: impl FnMut(&str),
+) {
+    let mut widths: Vec<usize> = headings.iter().map(|it| it.chars().count()).collect();
+    for row in rows.clone() {
+        for (width, cell) in widths.iter_mut().zip(row.as_ref()) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let rule = |left, middle: &str, right| {
+        let bars: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
+        format!("{left}{}{right}\n", bars.join(middle))
+    };
+    // `format!` would panic on a width above 65,535.
+    let line = |cells: &[String], left_of: fn(usize) -> usize| {
+        let mut text = "│".to_owned();
+        for (cell, width) in cells.iter().zip(&widths) {
+            let spaces = width - cell.chars().count();
+            text.extend(repeat_n(' ', 1 + left_of(spaces)));
+            text.push_str(cell);
+            text.extend(repeat_n(' ', 1 + spaces - left_of(spaces)));
+            text.push('│');
+        }
+        text + "\n"
+    };
+    write(&rule('┌', "┬", '┐'));
+    write(&line(headings, |spaces| spaces / 2));
+    for (at, row) in rows.enumerate() {
+        if at == 0 {
+            write(&rule('├', "┼", '┤'));
+        }
+        write(&line(row.as_ref(), |spaces| spaces));
+    }
+    write(&rule('└', "┴", '┘'));
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::{MemberListRequest, RangeRequest, RangeResponse, ResponseHeader};
 use cli::Failure;
-use client::{Client, Code, Config, Error};
+use client::{Client, Code, Error};
 use futures_util::future::{join_all, select_ok};
 
 use crate::Ctl;
@@ -38,10 +38,7 @@ pub(super) struct Member {
     pub name: String,
     /// False once it has failed a linearizable read, as a learner or a member without a quorum does.
     has_quorum: bool,
-    /// Rejects a response above [`MAX_PAGE_BYTES`] without receiving it.
-    bounded: Client,
-    /// For a single key, whose value may be larger than that.
-    unbounded: Client,
+    client: Client,
     /// Whether it serves this user the call that also reads a withdrawn member.
     serves_stored: bool,
 }
@@ -50,8 +47,9 @@ impl Member {
     /// Reads from this member's own data.
     pub async fn read(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         let client = match request.limit {
-            1 => &self.unbounded,
-            _ => &self.bounded,
+            // A single value may be larger than a page.
+            1 => &self.client,
+            _ => &self.client.with_receive_limit(MAX_PAGE_BYTES),
         };
         // The callers expect some errors, and report the others.
         if self.serves_stored {
@@ -114,13 +112,8 @@ pub(super) async fn connect(
     range: &RangeRequest,
 ) -> Result<(Vec<Member>, Vec<String>), Failure> {
     let config = ctl.config().await?;
-    let unbounded = ctl.client().await?.with_timeout(ctl.timeout());
-    let mut limited: Config = config.clone();
-    limited.max_send_bytes = 0;
-    limited.max_receive_bytes = MAX_PAGE_BYTES;
-    let bounded = Client::new(limited).await.map_err(Failure::error)?;
-    let bounded = bounded.with_timeout(ctl.timeout());
-    let list = unbounded.member_list(MemberListRequest::default()).await;
+    let client = ctl.client().await?.with_timeout(ctl.timeout());
+    let list = client.member_list(MemberListRequest::default()).await;
     let list = list.map_err(Failure::error)?.members;
     let name_of = |id: u64| {
         let named = list.iter().find(|it| it.id == id && !it.name.is_empty());
@@ -140,7 +133,7 @@ pub(super) async fn connect(
     };
 
     let probes = targets.iter();
-    let probes = probes.map(|(_, urls)| probe_any(&bounded, &unbounded, urls, range));
+    let probes = probes.map(|(_, urls)| probe_any(&client, urls, range));
     let probed = join_all(probes).await;
     let mut members: Vec<Member> = Vec::new();
     let mut cluster_id = None;
@@ -176,8 +169,7 @@ pub(super) async fn connect(
 
 /// Returns the member behind the first of `urls` that responds.
 async fn probe_any(
-    bounded: &Client,
-    unbounded: &Client,
+    client: &Client,
     urls: &[String],
     range: &RangeRequest,
 ) -> Result<(Member, ResponseHeader), String> {
@@ -185,22 +177,20 @@ async fn probe_any(
         return Err("it has not started yet".to_owned());
     }
     let probes = urls.iter();
-    let probes = probes.map(|url| Box::pin(probe(bounded, unbounded, url, range)));
+    let probes = probes.map(|url| Box::pin(probe(client, url, range)));
     let (first, _) = select_ok(probes).await.map_err(|it| it.to_string())?;
     Ok(first)
 }
 
 async fn probe(
-    bounded: &Client,
-    unbounded: &Client,
+    client: &Client,
     url: &str,
     range: &RangeRequest,
 ) -> Result<(Member, ResponseHeader), Error> {
     let mut member = Member {
         name: String::new(),
         has_quorum: true,
-        bounded: bounded.at(url)?,
-        unbounded: unbounded.at(url)?,
+        client: client.at(url)?,
         serves_stored: true,
     };
     let header = match member.header(range, Consistency::Serializable).await {

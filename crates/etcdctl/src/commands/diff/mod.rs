@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 
 use self::cut::Cut;
 use self::pages::Pages;
-use crate::print::{DiffReport, DiffSummary, Difference, Holding, UnsupportedFormat};
+use crate::print::{DiffReport, DiffSummary, Difference, Holding};
 use crate::range::open_range;
 use crate::{Ctl, online};
 
@@ -44,8 +44,7 @@ pub(super) fn command() -> Command {
 async fn diff(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let range = selected_range(ctl)?;
     ctl.config().await?;
-    let unsupported = |error: UnsupportedFormat| Failure::new(exit::BAD_FEATURE, error);
-    let mut report = DiffReport::new(ctl.style(), ctl.flag(&VALUES)).map_err(unsupported)?;
+    let mut report = DiffReport::new(ctl.style(), ctl.flag(&VALUES))?;
     let (mut members, unread) = members::connect(ctl, &range).await?;
     let cut = Cut::choose(&mut members, &range).await?;
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();

@@ -11,7 +11,7 @@ mod targets;
 
 use std::time::Duration;
 
-use cli::{Command, Failure, exit};
+use cli::{Command, Failure};
 use findings::{Verdict, shell_word};
 use tokio::time::Instant;
 
@@ -77,7 +77,7 @@ async fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let config = ctl.config().await?;
     let format = ctl.style().format;
     if matches!(format, Format::Fields | Format::Protobuf) {
-        return Err(Failure::new(exit::BAD_FEATURE, UnsupportedFormat(format)));
+        return Err(UnsupportedFormat(format).into());
     }
     let schedule = Schedule {
         start: Instant::now(),

@@ -6,7 +6,7 @@ use logging::redact_userinfo;
 use serde_json::{Value, json};
 
 use crate::diagnosis::printable;
-use crate::print::{Format, Lines, Printable, Style, write_columns};
+use crate::print::{Buffer, Lines, Printable, write_columns};
 
 /// Sentences are wrapped at this many characters. Commands are not, so that they can be copied.
 const WIDTH: usize = 100;
@@ -85,7 +85,7 @@ fn database(report: &Report) -> String {
 }
 
 impl Printable for Status {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         let Self { facts, diagnosis } = self;
         let verdict = match diagnosis.verdict {
             Verdict::Healthy => "Healthy",
@@ -129,7 +129,7 @@ impl Printable for Status {
         }
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         let Self { facts, diagnosis } = self;
         let members = facts.members.iter().map(|member| self.member_json(member));
         let status = json!({
@@ -141,22 +141,18 @@ impl Printable for Status {
             "findings": diagnosis.findings,
             "unchecked": diagnosis.unchecked,
         });
-        out.push_str(&status.to_string());
+        out.text(status);
         true
     }
 
     /// The simple format is a table already.
-    fn tables(&self) -> Option<Vec<u8>> {
-        Style {
-            format: Format::Simple,
-            hex: false,
-        }
-        .print(self)
-        .ok()
+    fn tables(&self, lines: &mut Lines<'_>) -> bool {
+        self.simple(lines);
+        true
     }
 }
 
-fn write_finding(lines: &mut Lines, finding: &Finding) {
+fn write_finding(lines: &mut Lines<'_>, finding: &Finding) {
     let severity = match finding.severity {
         Severity::Critical => "CRITICAL",
         Severity::Warning => "WARNING",
@@ -180,7 +176,7 @@ fn write_finding(lines: &mut Lines, finding: &Finding) {
 }
 
 /// Adds a text as indented lines; none if it is empty.
-fn wrap(lines: &mut Lines, indent: &str, text: &str) {
+fn wrap(lines: &mut Lines<'_>, indent: &str, text: &str) {
     let mut line = String::new();
     for word in text.split_whitespace() {
         if !line.is_empty() && line.len() + 1 + word.len() > WIDTH {

@@ -58,6 +58,8 @@ pub(super) struct Cluster {
     max_write_bytes: Cell<usize>,
     /// The number of keys to read at once, which follows the size of the values.
     read_keys: Cell<usize>,
+    /// Whether other keys have been found between those of a batch.
+    is_sparse: Cell<bool>,
 }
 
 /// Logs only the failures of an outage. The command expects or explains the others.
@@ -78,9 +80,6 @@ impl Cluster {
     pub async fn connect(ctl: &mut Ctl<'_>) -> Result<Self, Failure> {
         let mut config = ctl.config().await?;
         config.observer = Arc::new(OutagesOnly(config.observer));
-        let mut bounded = config.clone();
-        bounded.max_send_bytes = MAX_READ_BYTES;
-        bounded.max_receive_bytes = MAX_READ_BYTES;
         // The cluster has accepted each value before, whatever the client's default limit is.
         if config.max_send_bytes == 0 && config.max_receive_bytes == 0 {
             config.max_send_bytes = usize::MAX;
@@ -90,15 +89,17 @@ impl Cluster {
         } else {
             PATIENCE
         };
+        let client = connect::client(config).await?;
         // Every write has a guard, so it is safe to repeat.
-        let persistent = |client: Client| client.with_leader().idempotent().with_timeout(patience);
+        let client = client.with_leader().idempotent().with_timeout(patience);
         Ok(Self {
-            client: persistent(connect::client(config).await?),
-            bounded: persistent(connect::quiet_client(bounded).await?),
+            bounded: client.with_receive_limit(MAX_READ_BYTES),
+            client,
             patience,
             max_operations: Cell::new(MAX_BATCH_KEYS),
             max_write_bytes: Cell::new(MAX_WRITE_BYTES),
             read_keys: Cell::new(2),
+            is_sparse: Cell::new(false),
         })
     }
 
@@ -163,6 +164,9 @@ impl Cluster {
     }
 
     async fn read_all(&self, keys: &[(&[u8], i64)]) -> Result<Vec<Option<KeyValue>>, Error> {
+        if let Some(pairs) = self.read_adjacent(keys).await? {
+            return Ok(pairs);
+        }
         let reads = keys.iter().map(|(key, revision)| get(key, *revision));
         let txn = reads.fold(Txn::new(), Txn::and_then);
         let responses = txn.commit(&self.bounded).await?.responses;
@@ -171,6 +175,36 @@ impl Cluster {
             _ => None,
         };
         Ok((0..keys.len()).map(pair).collect())
+    }
+
+    /// Reads keys as one range, which costs the member far less than a read of each. Returns `None`
+    /// unless they are neighbours at one revision, as after the deletion of a prefix.
+    async fn read_adjacent(
+        &self,
+        keys: &[(&[u8], i64)],
+    ) -> Result<Option<Vec<Option<KeyValue>>>, Error> {
+        let [(first, revision), .., (last, _)] = *keys else {
+            return Ok(None);
+        };
+        if self.is_sparse.get() || !keys.is_sorted_by(|a, b| a.0 < b.0 && a.1 == b.1) {
+            return Ok(None);
+        }
+        let request = RangeRequest {
+            range_end: [last, b"\0"].concat().into(),
+            limit: keys.len() as i64,
+            ..get(first, revision)
+        };
+        let response = self.bounded.range(request).await?;
+        if response.more {
+            self.is_sparse.set(true);
+            return Ok(None);
+        }
+        let mut found = response.kvs.iter().map(api::RawKv::to_kv).peekable();
+        let pairs = keys.iter().map(|(key, _)| {
+            while found.next_if(|kv| kv.key[..] < **key).is_some() {}
+            found.next_if(|kv| kv.key[..] == **key)
+        });
+        Ok(Some(pairs.collect()))
     }
 
     /// Calls `visit` with each pair that has the prefix now.

@@ -13,8 +13,10 @@ use bytes::Bytes;
 use client::{Client, Code, Duplex, Error, Reconnect, Status, WatchCanceled};
 use tokio::time::timeout;
 
-/// How long a stream must be silent before it is asked whether it has caught up.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a stream must be silent before it is asked whether it has caught up. The time doubles
+/// with each question that gets no response, up to [`MAX_POLL_INTERVAL`].
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The ID of the first watcher on a stream.
 const WATCHER_ID: i64 = 0;
 /// The ID in the response to a progress request.
@@ -162,8 +164,10 @@ impl Stream {
     }
 
     async fn next(&mut self) -> Result<Option<Vec<Event>>, Error> {
+        let mut interval = FIRST_POLL_INTERVAL;
         loop {
-            let Ok(response) = timeout(POLL_INTERVAL, self.duplex.message()).await else {
+            let Ok(response) = timeout(interval, self.duplex.message()).await else {
+                interval = MAX_POLL_INTERVAL.min(2 * interval);
                 if self.created_at.is_some() && self.proof == Proof::Progress {
                     self.request_progress().await;
                 }

@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use cli::{Failure, Output, Progress, exit};
-use go_compat::quote_bytes;
+use cli::{Failure, Output, Progress};
+use go_compat::{push_hex_escapes, quote_bytes};
 use serde_json::Value;
 
 use super::slice::Extent;
@@ -107,6 +107,7 @@ enum Mode {
 
 pub(super) struct Report {
     out: Output,
+    is_on_terminal: bool,
     err: Output,
     style: Style,
     extent: Extent,
@@ -120,9 +121,7 @@ pub(super) struct Report {
 pub(super) fn check_format(format: Format) -> Result<(), Failure> {
     match format {
         Format::Simple | Format::Json | Format::Fields => Ok(()),
-        Format::Table | Format::Protobuf => {
-            Err(Failure::new(exit::BAD_FEATURE, UnsupportedFormat(format)))
-        }
+        Format::Table | Format::Protobuf => Err(UnsupportedFormat(format).into()),
     }
 }
 
@@ -160,10 +159,12 @@ impl Report {
             Mode::Preview | Mode::Silent => "checking",
         };
         let err = &ctl.call.err;
+        let is_on_terminal = ctl.call.out.is_terminal();
         // JSON is one line, which the bar would erase.
-        let has_bar = ctl.style().format != Format::Json || !ctl.call.out.is_terminal();
+        let has_bar = ctl.style().format != Format::Json || !is_on_terminal;
         Self {
             out: ctl.call.out.clone(),
+            is_on_terminal,
             err: err.clone(),
             style: ctl.style(),
             extent,
@@ -216,7 +217,7 @@ impl Report {
         if self.mode == Mode::Silent {
             return Ok(());
         }
-        if self.out.is_terminal() {
+        if self.is_on_terminal {
             self.erase_bar()?;
         }
         self.out.write_all(text.as_bytes())?;
@@ -226,13 +227,14 @@ impl Report {
     fn simple(&mut self, line: &Line<'_>) -> String {
         let reason = line.outcome.reason();
         let listed = self.counts.restored + self.counts.already_restored;
-        if reason.is_none() && listed >= MAX_LISTED_KEYS && self.out.is_terminal() {
+        if reason.is_none() && listed >= MAX_LISTED_KEYS && self.is_on_terminal {
             self.unlisted += 1;
             return String::new();
         }
         let key = if self.style.hex {
-            let escapes = line.key.iter().map(|byte| format!("\\x{byte:02x}"));
-            escapes.collect::<Vec<_>>().concat()
+            let mut escapes = Vec::new();
+            push_hex_escapes(&mut escapes, line.key);
+            cli::text(&escapes)
         } else {
             quote_bytes(line.key)
         };

@@ -65,7 +65,7 @@ async fn check(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let config = ctl.config().await?;
     let format = ctl.style().format;
     if !matches!(format, Format::Simple | Format::Json) {
-        return Err(Failure::new(exit::BAD_FEATURE, UnsupportedFormat(format)));
+        return Err(UnsupportedFormat(format).into());
     }
     // The report names every error, so the client's warnings would only repeat them.
     let log = ctl

@@ -4,7 +4,7 @@ use super::facts::{Build, Certificate, Cluster, Member, Quota, State};
 use super::findings::{self, Check, Status};
 use super::plan::{Plan, Step};
 use crate::diagnosis::printable;
-use crate::print::{Json as _, JsonFields, Lines, Object, Printable};
+use crate::print::{Buffer, Json as _, JsonFields, Lines, Object, Printable};
 
 /// The column at which prose is wrapped.
 const LINE_WIDTH: usize = 100;
@@ -95,7 +95,7 @@ impl Report {
 }
 
 impl Printable for Report {
-    fn simple(&self, lines: &mut Lines) {
+    fn simple(&self, lines: &mut Lines<'_>) {
         if let Some(cluster) = &self.cluster {
             lines.bytes(member_table(cluster).render().as_bytes());
             for (member, server) in cluster.servers() {
@@ -117,13 +117,13 @@ impl Printable for Report {
         }
     }
 
-    fn json(&self, _hex: bool, out: &mut String) -> bool {
+    fn json(&self, _hex: bool, out: &mut Buffer) -> bool {
         self.write(out);
         true
     }
 }
 
-fn print_plan(lines: &mut Lines, plan: &Plan, cluster: &Cluster) {
+fn print_plan(lines: &mut Lines<'_>, plan: &Plan, cluster: &Cluster) {
     lines.line("");
     if plan.steps.is_empty() {
         lines.line(if cluster.servers().count() == cluster.members.len() {
@@ -175,7 +175,7 @@ fn role(cluster: &Cluster, member: &Member) -> &'static str {
 }
 
 /// Prints `text` after `label`, wrapped and with a hanging indent. Prints nothing for empty text.
-fn paragraph(lines: &mut Lines, label: &str, text: &str) {
+fn paragraph(lines: &mut Lines<'_>, label: &str, text: &str) {
     let mut line = label.to_owned();
     for word in text.split_whitespace() {
         if line.len() > label.len() && line.len() + 1 + word.len() > LINE_WIDTH {

@@ -28,7 +28,10 @@ struct Rig {
 
 impl Rig {
     async fn start(destination: Server, flags: &[&str]) -> Self {
-        let source = Server::fresh(own::etcd());
+        Self::between(Server::fresh(own::etcd()), destination, flags).await
+    }
+
+    async fn between(source: Server, destination: Server, flags: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = listener.local_addr().unwrap().to_string();
         let held = Held::default();
@@ -120,6 +123,38 @@ async fn a_late_write_does_not_recreate_a_deleted_key() {
     rig.put("z", "changed");
     rig.to.ok(&["del", "", "--prefix"]);
     rig.put("z", "again");
+}
+
+/// Starts a mirror of the keys `k000` to `k099`, of which `k050` has `value`, and waits for the copy.
+async fn copy_many_keys(value: &str) -> Rig {
+    let source = Server::fresh(own::etcd());
+    let puts = (0..100).map(|at| format!("put k{at:03} {}\n", if at == 50 { value } else { "v" }));
+    let txn = format!("\n{}\n\n", puts.collect::<String>());
+    let from = source.etcdctl(own::etcdctl());
+    from.run_with_input(["txn"], txn.as_bytes()).ok();
+    let rig = Rig::between(source, Server::fresh(own::etcd()), &[]).await;
+    wait_for_line(&rig.to, &["k099"], "v");
+    rig
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_are_sent_at_once_get_a_revision_each_in_order() {
+    // A large value is not sent with the others.
+    let rig = copy_many_keys(&"v".repeat(20_000)).await;
+    let fields = rig.to.ok(&["get", "k", "--prefix", "-w", "fields"]);
+    let lines = fields.lines();
+    let revisions = lines.filter_map(|line| line.strip_prefix("\"ModRevision\" : ")?.parse().ok());
+    assert_eq!(revisions.collect::<Vec<i64>>(), Vec::from_iter(2..102));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_writes_that_were_sent_at_once_recreate_no_key() {
+    let rig = copy_many_keys(HELD).await;
+    rig.from.ok(&["del", "k050"]);
+    rig.put("z", "last");
+    rig.release().await;
+    let all = ["get", "", "--prefix"];
+    assert_eq!(rig.to.ok(&all), rig.from.ok(&all));
 }
 
 #[tokio::test(flavor = "multi_thread")]
