@@ -38,6 +38,8 @@ impl ReadyQueue {
     /// queue must be left empty, because only its first entry wakes the task.
     pub fn take(&self, streams: &mut Vec<usize>) {
         let mut state = self.state.lock();
+        // Requests then proceed in the order in which their bodies have arrived.
+        state.streams.reverse();
         state.streams.append(streams);
         std::mem::swap(&mut state.streams, streams);
     }
@@ -112,5 +114,23 @@ impl Wake for SlotWaker {
         if let Some(Some(task)) = task {
             task.wake();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streams_run_in_the_order_in_which_they_were_woken() {
+        let ready = Arc::default();
+        let mut streams = Vec::new();
+        for slots in [[1, 2], [3, 4]] {
+            for slot in slots {
+                SlotWaker::new(&ready, slot).wake();
+            }
+            ready.take(&mut streams);
+        }
+        assert_eq!(streams, [4, 3, 2, 1]);
     }
 }
