@@ -2,8 +2,8 @@
 //!
 //! Several threads read chunks of the bucket in file order, and partition the records by key range.
 //! They then collect the changes of each key, one partition each. Finally each partition is sorted
-//! into leaves. The chunks are processed in batches, so that only one batch of records is in memory
-//! at a time.
+//! into leaves. The chunks are processed in batches, so that only one batch of records, and of the
+//! file's pages, is resident at a time.
 //!
 //! The rebuild fails if the revisions do not ascend in the tree, because a corrupt one would
 //! otherwise decide which change of a key is the latest.
@@ -160,6 +160,7 @@ fn read_partitions(
                 records.for_each(|record| partition.add(record));
             },
         )?;
+        view.release_memory();
     }
     drop(chunks);
     Ok((in_parallel(threads, partitions, Partition::finish)?, last))

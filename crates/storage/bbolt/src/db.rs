@@ -327,7 +327,7 @@ impl DbInner {
         let space = unsafe { Space::new(&map, meta.page_size, meta.high_water, None) };
         let space = space
             .with_checked_reads(self.options.checks_scan)
-            .with_releases(self.options.checks_scan);
+            .with_releases(true);
         let inventory = walk::inventory(space, &meta)?;
         writer.freelist = inventory.freelist;
         writer.freelist_page = inventory.freelist_page;

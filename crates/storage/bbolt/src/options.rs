@@ -23,7 +23,7 @@ pub struct Options {
     /// that scan.
     pub max_scan_at_open_bytes: u64,
     /// Makes [`crate::Db::scan`] use [checked reads](crate::ReadTx::with_checked_reads), which
-    /// include all values, and unmap the pages behind it. This suits a tool.
+    /// include all values.
     pub checks_scan: bool,
     /// Locks the mapped file in memory (`mlock`).
     pub mlock: bool,
