@@ -55,7 +55,7 @@ impl<'a> Fields<'a> {
     /// Like [`Fields::value`], but faster.
     fn number(&mut self, name: &str, number: i64) {
         self.line(name, |out| {
-            out.push(number.format_into(&mut NumBuffer::new()))
+            out.push(number.format_into(&mut NumBuffer::new()));
         });
     }
 

@@ -153,7 +153,7 @@ fn show_items(page: &RawPage, value_format: &str, out: &mut dyn Write) -> Result
         match item {
             RawItem::Value { value, .. } => push_line(&mut line, value, value_format)?,
             RawItem::Bucket { root, sequence, .. } => {
-                writeln!(line, "<pgid={root},seq={sequence}>")?
+                writeln!(line, "<pgid={root},seq={sequence}>")?;
             }
             RawItem::Child { page, .. } => writeln!(line, "<pgid={page}>")?,
         }
