@@ -70,7 +70,8 @@ pub(super) fn run(mut config: Config) -> Result<(), String> {
     let listener = crate::listen(&config.listen)?;
     let address = &config.listen;
     tracing::info!(address, "listening for gRPC proxy client requests");
-    // Shared watchers run on this runtime, whichever thread serves their clients.
+    // Shared watchers and the connections for unary calls run on this runtime, whichever thread
+    // serves their clients.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

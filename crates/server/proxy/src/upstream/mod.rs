@@ -1,9 +1,8 @@
 //! The proxy's connections to the members.
 //!
-//! The unary calls of a thread share one connection per member, and their responses are always read at once. Streams are
-//! read at the pace of a client, so they use a separate pool of connections ([`member`]).
+//! Unary calls share one connection per member, and their responses are always read at once. Streams are read at the pace
+//! of a client, so they use a separate pool of connections ([`member`]).
 
-mod balancers;
 mod member;
 mod monitor;
 mod stream;
@@ -21,7 +20,6 @@ use member_api::method::{Info, Method};
 use tokio::sync::Notify;
 use tonic::Status;
 
-use balancers::Balancers;
 use member::Member;
 pub(crate) use stream::MemberStream;
 
@@ -42,7 +40,7 @@ tokio::task_local! {
 /// The cluster behind the proxy.
 pub(crate) struct Upstream {
     /// Balances unary calls over the responsive members.
-    balancers: Balancers,
+    client: Client,
     members: Mutex<Vec<Arc<Member>>>,
     /// Signaled when a frozen member is taken out of rotation.
     member_lost: Notify,
@@ -51,19 +49,19 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    /// Must be called on the runtime that is to probe the members.
+    /// Must be called on the runtime that is to drive the connections for unary calls.
     pub async fn new(mut config: Config) -> Result<Arc<Self>, String> {
         config.observer = Arc::new(CallObserver);
         // The monitor owns the endpoint list, so the client must not update it.
         let sync_interval = std::mem::take(&mut config.sync_interval);
         let client = Client::new(config).await;
         let upstream = Arc::new(Self {
-            balancers: Balancers::new(client.map_err(|error| error.to_string())?),
+            client: client.map_err(|error| error.to_string())?,
             members: Mutex::default(),
             member_lost: Notify::new(),
             has_serving_member: AtomicBool::new(false),
         });
-        let endpoints = upstream.balancers.endpoints();
+        let endpoints = upstream.client.endpoints();
         let members = upstream.set_members(&endpoints);
         members.map_err(|error| error.to_string())?;
         tokio::spawn(Arc::clone(&upstream).probe_members());
@@ -87,7 +85,7 @@ impl Upstream {
         let mut members = self.members();
         let member = |endpoint: &String| match members.iter().find(|m| m.endpoint == *endpoint) {
             Some(known) => Ok(Arc::clone(known)),
-            None => Member::new(&self.balancers.local()?, endpoint).map(Arc::new),
+            None => Member::new(&self.client, endpoint).map(Arc::new),
         };
         *members = endpoints.iter().map(member).collect::<Result<_, _>>()?;
         drop(members);
@@ -106,8 +104,8 @@ impl Upstream {
     fn update_balancer(&self) {
         let members = self.responsive_members();
         let endpoints: Vec<String> = members.iter().map(|m| m.endpoint.clone()).collect();
-        if endpoints != self.balancers.endpoints() {
-            self.balancers.set_endpoints(&endpoints);
+        if endpoints != self.client.endpoints() {
+            self.client.set_endpoints(endpoints);
         }
     }
 
@@ -133,7 +131,7 @@ impl Upstream {
         timeout: Option<Duration>,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let mut client = self.balancers.local()?.with_headers(metadata(headers)?);
+        let mut client = self.client.with_headers(metadata(headers)?);
         if let Some(timeout) = timeout {
             client = client.with_timeout(timeout);
         }

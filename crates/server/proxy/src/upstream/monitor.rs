@@ -68,11 +68,10 @@ impl Upstream {
             tracing::info!(endpoint = old.endpoint, "replaced dead connections");
             // If all members fell silent together, streams and unary calls still use these connections.
             old.set_responsive(false);
-            let endpoints = self.balancers.endpoints();
-            let mut others = endpoints.clone();
-            others.retain(|other| *other != old.endpoint);
-            self.balancers.set_endpoints(&others);
-            self.balancers.set_endpoints(&endpoints);
+            let endpoints = self.client.endpoints();
+            let others = endpoints.iter().filter(|other| **other != old.endpoint);
+            self.client.set_endpoints(others.cloned().collect());
+            self.client.set_endpoints(endpoints);
         }
     }
 
@@ -87,7 +86,7 @@ impl Upstream {
     }
 
     async fn sync_once(&self) -> Result<(), client::Error> {
-        let client = self.balancers.local()?.with_timeout(SYNC_TIMEOUT);
+        let client = self.client.with_timeout(SYNC_TIMEOUT);
         let request = pb::MemberListRequest { linearizable: true };
         let members = client.member_list(request).await?.members;
         let endpoints: Vec<String> = members
