@@ -116,10 +116,8 @@ async fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let mut mirror = Mirror {
         source: from.with_leader().idempotent(),
         destination: to,
-        renaming: Renaming {
-            prefix,
-            dest_prefix,
-        },
+        prefix,
+        dest_prefix,
         max_txn_ops: usize::try_from(ctl.flag(&MAX_TXN_OPS))
             .unwrap_or(usize::MAX)
             .max(1),
@@ -166,7 +164,8 @@ fn config(
 struct Mirror {
     source: Client,
     destination: Writer,
-    renaming: Renaming,
+    prefix: Vec<u8>,
+    dest_prefix: Vec<u8>,
     /// Maximum number of changes per destination transaction.
     max_txn_ops: usize,
     /// Keys mirrored so far.
@@ -183,12 +182,14 @@ impl Mirror {
         while let Some(response) = self.next_changes(&mut watch).await? {
             // Changes of one source revision share a destination transaction, up to `max_txn_ops`.
             let revision_of = |event: &Event| event.kv.as_ref().map(api::RawKv::mod_revision);
-            let revisions = response
+            for revision_events in response
                 .events
-                .chunk_by(|a, b| revision_of(a) == revision_of(b));
-            let batches = revisions.flat_map(|events| events.chunks(self.max_txn_ops));
-            let writes = batches.map(|events| self.renaming.changes(events));
-            self.destination.write_all(writes, &self.total).await?;
+                .chunk_by(|a, b| revision_of(a) == revision_of(b))
+            {
+                for changes in revision_events.chunks(self.max_txn_ops) {
+                    self.replay(changes).await?;
+                }
+            }
         }
         Ok(())
     }
@@ -204,7 +205,7 @@ impl Mirror {
     }
 
     async fn watch_after(&self, revision: i64) -> Result<Watch, Failure> {
-        let (key, range_end) = open_range(self.renaming.prefix.clone(), true);
+        let (key, range_end) = open_range(self.prefix.clone(), true);
         let request = WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -217,7 +218,7 @@ impl Mirror {
     /// Copies the existing keys, and returns the watch of all later changes. Neither the reads nor
     /// the watch wait for the destination, because the source may be compacted at any time.
     async fn copy(&mut self) -> Result<Watch, Failure> {
-        let (key, range_end) = open_range(self.renaming.prefix.clone(), true);
+        let (key, range_end) = open_range(self.prefix.clone(), true);
         let mut request = RangeRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -239,40 +240,39 @@ impl Mirror {
         mut pages: backlog::Receiver<RangeResponse>,
     ) -> Result<(), Failure> {
         while let Some(page) = pages.recv().await.map_err(Failure::error)? {
-            let writes = page.kvs.iter().map(|kv| vec![self.renaming.put(kv)]);
-            self.destination.write_all(writes, &self.total).await?;
+            for kv in &page.kvs {
+                let put = Request::RequestPut(self.put(kv));
+                self.destination.write(&[put]).await?;
+                self.total.fetch_add(1, Ordering::Relaxed);
+            }
         }
         Ok(())
     }
-}
 
-/// The mapping from the keys of the source to those of the destination.
-struct Renaming {
-    prefix: Vec<u8>,
-    dest_prefix: Vec<u8>,
-}
-
-impl Renaming {
-    fn changes(&self, events: &[Event]) -> Vec<Request> {
+    async fn replay(&mut self, changes: &[Event]) -> Result<(), Failure> {
         let operation = |event: &Event| {
             let kv = event.kv.clone().unwrap_or_default();
             match event.r#type() {
-                EventType::Put => self.put(&kv),
+                EventType::Put => Request::RequestPut(self.put(&kv)),
                 EventType::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
                     key: self.dest_key(kv.key_slice()),
                     ..Default::default()
                 }),
             }
         };
-        events.iter().map(operation).collect()
+        let operations: Vec<_> = changes.iter().map(operation).collect();
+        self.destination.write(&operations).await?;
+        self.total
+            .fetch_add(changes.len() as u64, Ordering::Relaxed);
+        Ok(())
     }
 
-    fn put(&self, kv: &api::RawKv) -> Request {
-        Request::RequestPut(PutRequest {
+    fn put(&self, kv: &api::RawKv) -> PutRequest {
+        PutRequest {
             key: self.dest_key(kv.key_slice()),
             value: kv.value(),
             ..Default::default()
-        })
+        }
     }
 
     fn dest_key(&self, key: &[u8]) -> Bytes {

@@ -12,40 +12,24 @@
 //! is abandoned, the mirror goes on, and for a while repeats the later changes that it could undo.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
+use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use bytes::Bytes;
 use cli::Failure;
 use client::{Client, Code, Config, Error, Event, Observer, Txn, key};
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::mirror_chain::chain;
 use super::mirror_doubts::{Doubts, Risk, is_put};
-use crate::connect::{self, without_warnings};
+use crate::connect;
 
 /// Number of keys that are remembered to succeed the anchor when that is deleted.
 const MAX_ANCHORS: usize = 128;
-/// The numbers of writes that a chain may have.
-const CHAIN_LENGTHS: RangeInclusive<usize> = 2..=256;
-/// Number of writes that are sent alone after a chain that has gained nothing. etcd often reorders
-/// calls, and each link that fails is wasted work.
-const SINGLES_AFTER_FAILURE: usize = 16;
 
 pub(super) struct Writer {
     client: Client,
-    /// For the links of a chain, which are not retried.
-    single_attempt: Client,
-    /// Doubles after a chain that succeeds, and shrinks to the written part of one that breaks.
-    chain_length: usize,
-    /// Writes to send alone before the next chain.
-    singles_due: usize,
-    /// The revision of the last write.
-    latest: i64,
     attempts: Arc<Attempts>,
     /// Some existing keys that the mirror has written, with their revisions. The first is the anchor.
     anchors: BTreeMap<Bytes, i64>,
@@ -94,13 +78,8 @@ impl Writer {
             has_abandoned: AtomicBool::new(false),
         });
         config.observer = Arc::clone(&attempts) as _;
-        let client = connect::client(config).await?.with_leader();
         Ok(Self {
-            client: client.idempotent(),
-            single_attempt: client,
-            chain_length: *CHAIN_LENGTHS.start(),
-            singles_due: 0,
-            latest: 0,
+            client: connect::client(config).await?.with_leader().idempotent(),
             attempts,
             anchors: BTreeMap::new(),
             doubts: Doubts::default(),
@@ -108,81 +87,12 @@ impl Writer {
         })
     }
 
-    /// Applies the writes in order, each atomically, and adds their puts and deletes to `total`.
-    pub(super) async fn write_all(
-        &mut self,
-        mut writes: impl Iterator<Item = Vec<Request>>,
-        total: &AtomicU64,
-    ) -> Result<(), Failure> {
-        let mut next = Vec::new();
-        loop {
-            next.extend(
-                writes
-                    .by_ref()
-                    .take(self.chain_length.saturating_sub(next.len())),
-            );
-            if next.is_empty() {
-                return Ok(());
-            }
-            let count = self.write_some(&next).await.map_err(Failure::error)?;
-            let changes: usize = next.drain(..count).map(|changes| changes.len()).sum();
-            total.fetch_add(changes as u64, Ordering::Relaxed);
-        }
-    }
-
-    /// Applies at least the first of `writes`, and returns how many.
-    async fn write_some(&mut self, writes: &[Vec<Request>]) -> Result<usize, Error> {
-        let writes = &writes[..self.chain_length.min(writes.len())];
-        let count = self.write_chain(writes).await?;
-        for (name, change) in writes[..count.max(1)].iter().flat_map(|it| keys(it)) {
+    /// Applies puts and deletes atomically.
+    pub(super) async fn write(&mut self, changes: &[Request]) -> Result<(), Failure> {
+        for (name, change) in keys(changes) {
             self.doubts.note(name, change, Instant::now());
         }
-        if count == 0 {
-            // This also waits out an outage, and reports whatever has rejected a link.
-            self.write_safely(&writes[0]).await?;
-        }
-        Ok(count.max(1))
-    }
-
-    /// Sends the first of `writes` as a chain if they allow it, and returns how many were applied.
-    async fn write_chain(&mut self, writes: &[Vec<Request>]) -> Result<usize, Error> {
-        if self.singles_due > 0 {
-            self.singles_due -= 1;
-            return Ok(0);
-        }
-        let anchor = self.anchors.first_key_value();
-        let Some((anchor, at)) = anchor.filter(|_| self.can_compare) else {
-            return Ok(0);
-        };
-        let anchor = anchor.clone();
-        let guard = key(anchor.clone()).mod_revision().equals(*at);
-        let links = chain(writes, &guard, self.latest);
-        if links.len() < *CHAIN_LENGTHS.start() {
-            return Ok(0);
-        }
-        self.attempts.has_abandoned.store(false, Ordering::Relaxed);
-        let calls = links.into_iter().map(|link| self.single_attempt.txn(link));
-        let responses = without_warnings(join_all(calls)).await;
-        let applied = responses.iter().map_while(|it| it.as_ref().ok());
-        let applied = applied.take_while(|response| response.succeeded);
-        let mut count = 0;
-        for (changes, response) in writes.iter().zip(applied) {
-            self.note_written(changes, revision(response.header.as_ref()));
-            count += 1;
-        }
-        let length = if count == responses.len() {
-            2 * self.chain_length
-        } else {
-            count
-        };
-        self.chain_length = length.clamp(*CHAIN_LENGTHS.start(), *CHAIN_LENGTHS.end());
-        if count < *CHAIN_LENGTHS.start() {
-            self.singles_due = SINGLES_AFTER_FAILURE;
-        }
-        if self.attempts.has_abandoned.load(Ordering::Relaxed) {
-            self.touch(&anchor).await?;
-        }
-        Ok(count)
+        self.write_safely(changes).await.map_err(Failure::error)
     }
 
     /// Waits until it is time to call [`Self::repair`]. Cancel safe.
@@ -260,13 +170,20 @@ impl Writer {
                 .map(|changed| changed.less_than(at.saturating_add(1)))
                 .collect(),
         };
-        let response = self.client.txn(transaction(compares, changes)).await?;
+        let operation = |change: &Request| RequestOp {
+            request: Some(change.clone()),
+        };
+        let request = TxnRequest {
+            compare: compares,
+            success: changes.iter().map(operation).collect(),
+            failure: Vec::new(),
+        };
+        let response = self.client.txn(request).await?;
         let at = revision(response.header.as_ref());
         Ok(response.succeeded.then_some(at))
     }
 
     fn note_written(&mut self, changes: &[Request], revision: i64) {
-        self.latest = revision;
         for (name, change) in keys(changes) {
             self.anchors.remove(name);
             if is_put(change) && self.anchors.len() < MAX_ANCHORS {
@@ -300,8 +217,8 @@ impl Writer {
         };
         match self.client.put(request).await {
             Ok(response) => {
-                self.latest = revision(response.header.as_ref());
-                self.anchors.insert(name.clone(), self.latest);
+                let at = revision(response.header.as_ref());
+                self.anchors.insert(name.clone(), at);
             }
             // A deletion has ended that revision too.
             Err(error) if error.is(&api::Error::KeyNotFound) => drop(self.anchors.remove(name)),
@@ -326,19 +243,8 @@ impl Writer {
     }
 }
 
-pub(super) fn transaction(compare: Vec<Compare>, changes: &[Request]) -> TxnRequest {
-    let operation = |change: &Request| RequestOp {
-        request: Some(change.clone()),
-    };
-    TxnRequest {
-        compare,
-        success: changes.iter().map(operation).collect(),
-        failure: Vec::new(),
-    }
-}
-
 /// Returns the changes with their keys.
-pub(super) fn keys(changes: &[Request]) -> impl Iterator<Item = (&Bytes, &Request)> {
+fn keys(changes: &[Request]) -> impl Iterator<Item = (&Bytes, &Request)> {
     changes.iter().filter_map(|change| match change {
         Request::RequestPut(put) => Some((&put.key, change)),
         Request::RequestDeleteRange(delete) => Some((&delete.key, change)),

@@ -21,7 +21,6 @@ mod lock;
 mod make_mirror;
 mod member;
 mod member_argument;
-mod mirror_chain;
 mod mirror_doubts;
 mod mirror_writer;
 mod move_leader;

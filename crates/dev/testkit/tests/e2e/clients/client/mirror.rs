@@ -138,9 +138,8 @@ async fn copy_many_keys(value: &str) -> Rig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_that_are_sent_at_once_get_a_revision_each_in_order() {
-    // A large value is not sent with the others.
-    let rig = copy_many_keys(&"v".repeat(20_000)).await;
+async fn copied_keys_get_a_revision_each_in_order() {
+    let rig = copy_many_keys("v").await;
     let fields = rig.to.ok(&["get", "k", "--prefix", "-w", "fields"]);
     let lines = fields.lines();
     let revisions = lines.filter_map(|line| line.strip_prefix("\"ModRevision\" : ")?.parse().ok());
@@ -148,7 +147,7 @@ async fn writes_that_are_sent_at_once_get_a_revision_each_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_writes_that_were_sent_at_once_recreate_no_key() {
+async fn a_late_write_of_the_initial_copy_recreates_no_key() {
     let rig = copy_many_keys(HELD).await;
     rig.from.ok(&["del", "k050"]);
     rig.put("z", "last");
