@@ -82,27 +82,12 @@ impl HubState {
     pub(crate) fn append(&self, entry: Revision) {
         let bytes = entry.bytes;
         let mut removed = Vec::new();
-        let unneeded = self.unneeded_until();
-        let mut log = self.log();
-        log.push(entry, &mut removed);
-        log.trim(unneeded, &mut removed);
-        drop(log);
+        self.log().push(entry, &mut removed);
         self.release(removed);
         let before = self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes >= MAX_UNFLUSHED_BYTES && self.take_unflushed() {
             self.wake();
         }
-    }
-
-    /// Returns the revision up to which no watcher needs the event log. Only the dispatcher knows
-    /// where the unsynced watchers are, so they count as needing all of it.
-    fn unneeded_until(&self) -> i64 {
-        if self.watchers.load(Ordering::SeqCst) == 0 {
-            return i64::MAX;
-        }
-        let dispatched = self.dispatched.load(Ordering::Relaxed);
-        let all_are_synced = self.stats.unsynced.load(Ordering::Relaxed) == 0;
-        if all_are_synced { dispatched } else { 0 }
     }
 
     /// Returns whether a revision of `bytes` would evict one that the watchers still need.

@@ -4,12 +4,6 @@ use std::collections::VecDeque;
 
 use crate::Revision;
 
-/// Revisions that no watcher needs may use this fraction of the log's bytes. They spare a watcher
-/// that starts just before the current revision a read of the store.
-const SPARE_DIVISOR: usize = 16;
-/// Maximum number of revisions that one trim evicts, so that no write pays for freeing a full log.
-const MAX_TRIMMED_REVISIONS: usize = 8;
-
 /// Bounds of the event log. The latest revision is always kept, whatever its size.
 #[derive(Debug, Clone, Copy)]
 pub struct LogLimits {
@@ -78,31 +72,16 @@ impl EventLog {
         while self.entries.len() > 1
             && (self.entries.len() > self.limits.revisions || self.bytes > self.limits.bytes)
         {
-            self.evict_oldest(removed);
+            if let Some(old) = self.entries.pop_front() {
+                self.bytes -= old.bytes;
+                removed.push(old);
+            }
         }
         debug_assert_eq!(
             self.entries.front().map(|it| it.revision),
             Some(self.first())
         );
         debug_assert!(self.entries.len() > 1 || self.bytes == self.entries[0].bytes);
-    }
-
-    /// Evicts some of the revisions up to `unneeded`, if the log exceeds its share for those.
-    pub(crate) fn trim(&mut self, unneeded: i64, removed: &mut Vec<Revision>) {
-        let end = self.last.min(self.first() + MAX_TRIMMED_REVISIONS as i64);
-        while self.first() < end
-            && self.first() <= unneeded
-            && self.bytes > self.limits.bytes / SPARE_DIVISOR
-        {
-            self.evict_oldest(removed);
-        }
-    }
-
-    fn evict_oldest(&mut self, removed: &mut Vec<Revision>) {
-        if let Some(old) = self.entries.pop_front() {
-            self.bytes -= old.bytes;
-            removed.push(old);
-        }
     }
 
     /// Returns whether appending a revision of `bytes` would evict one after `revision`.

@@ -8,8 +8,8 @@ const DEFAULT_DIVISOR: u64 = 4;
 const MAX_DEFAULT_BYTES: u64 = 1 << 30;
 /// Minimum budget. Every share of it holds at least one request of the default maximum size.
 const MIN_BYTES: u64 = 64 << 20;
-/// Maximum size of the watch event log under the default budget. One stalled watcher keeps the log
-/// full, and the store serves those that lag further.
+/// Maximum size of the watch event log under the default budget. Unlike the caches, the log is
+/// always full, and only a watcher that lags reads more than its end.
 const MAX_DEFAULT_EVENT_LOG_BYTES: usize = 16 << 20;
 
 /// The memory for a member's caches and buffers, and its shares.

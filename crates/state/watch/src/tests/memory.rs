@@ -247,32 +247,12 @@ fn large_revision_reaches_a_stream_with_steady_traffic() {
     assert!(has_arrived);
 }
 
+/// A watcher that resumes from the store is canceled by a compaction that it would survive in etcd,
+/// which reads up to 1,000 revisions at once.
 #[test]
-fn event_log_grows_only_while_a_watcher_lags() {
-    let mut sim = Sim::new();
-    let logged = |sim: &Sim| {
-        let log = sim.shared.log();
-        log.last() + 1 - log.first()
-    };
-    let write_and_read = |sim: &mut Sim, receiver: &mut StreamReceiver| {
-        for _ in 0..40 {
-            write(sim, "a", 1, MIB / 8);
-            receive(sim, receiver, 1);
-        }
-    };
+fn event_log_keeps_revisions_for_a_watcher_that_has_yet_to_resume() {
+    let sim = Sim::new();
     write(&sim, "a", 40, MIB / 8);
-    assert!(logged(&sim) < 16);
-    let (_control, mut receiver) = open(&mut sim, watch(1, "a", 0));
-    sim.run_pass();
-    write_and_read(&mut sim, &mut receiver);
-    assert!(logged(&sim) < 16);
-
-    for _ in 0..100 {
-        write(&sim, "a", 1, MIB / 8);
-        sim.run_pass();
-    }
-    assert!(logged(&sim) > 64);
-    receive(&mut sim, &mut receiver, 100);
-    write_and_read(&mut sim, &mut receiver);
-    assert!(logged(&sim) < 16);
+    let log = sim.shared.log();
+    assert_eq!(log.last() + 1 - log.first(), 40);
 }
