@@ -9,7 +9,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 /// Bytes from which the buffer is written to its destination.
 const FULL_BYTES: usize = 64 << 10;
 
-/// Formatted output on its way to a destination. It holds at most [`FULL_BYTES`] and one value.
+/// Formatted output on its way to a destination. It holds at most `FULL_BYTES` and one value.
 ///
 /// Adding never fails. After an error, output is discarded until [`Buffer::flush`] reports it. The
 /// default buffer has no destination, and collects everything.

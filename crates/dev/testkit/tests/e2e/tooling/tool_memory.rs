@@ -26,6 +26,13 @@ fn write_database(path: &Path) {
     loader.finish().unwrap();
 }
 
+/// Returns whether a child runs its own program. For a moment after `spawn` has returned, it can still
+/// share the memory of this process.
+fn has_own_memory(pid: u32) -> bool {
+    let program = std::fs::read_link(format!("/proc/{pid}/exe"));
+    program.is_ok_and(|it| it != std::env::current_exe().unwrap())
+}
+
 #[test]
 fn status_restore_and_defrag_keep_little_of_the_file_resident() {
     let home = tempfile::tempdir().unwrap();
@@ -40,7 +47,9 @@ fn status_restore_and_defrag_keep_little_of_the_file_resident() {
         let mut tool = command.stdout(Stdio::null()).spawn().unwrap();
         let mut peak_mib = 0.0_f64;
         while tool.try_wait().unwrap().is_none() {
-            peak_mib = peak_mib.max(resident_mib(tool.id()));
+            if has_own_memory(tool.id()) {
+                peak_mib = peak_mib.max(resident_mib(tool.id()));
+            }
             std::thread::sleep(Duration::from_millis(2));
         }
         assert!(tool.wait().unwrap().success(), "{line}");
