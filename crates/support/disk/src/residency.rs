@@ -193,7 +193,7 @@ impl Map {
 }
 
 /// The cached pages of the one window that a scan is in. A cached page is readable, so the scan needs
-/// no [`Map::load`] for it. [`Residency`] remembers pages for too long to prove that.
+/// no [`Map::load`] for it. `Residency` remembers pages for too long to prove that.
 #[derive(Clone, Debug, Default)]
 pub struct CachedWindow {
     number: Option<u64>,
