@@ -110,21 +110,21 @@ cases:
   - run: MemberList {"linearizable":true}
   - run: &add-member MemberAdd {"peerURLs":["$PEER"],"isLearner":true}
     after: &remove-member MemberRemove {"ID":$OTHER}
-    floor: sync
+    floor: commit
     repeats: 1
   - run: *remove-member
     before: *add-member
-    floor: sync
+    floor: commit
     repeats: 1
   - run: MemberUpdate {"ID":$OTHER,"peerURLs":["$PEER"]}
     before: *add-member
     after: *remove-member
-    floor: sync
+    floor: commit
     repeats: 1
   - run: MemberPromote {"ID":$OTHER}
     site: learner
     spoils: true
-    floor: sync
+    floor: commit
     repeats: 1
   - run: MoveLeader {"targetID":$OTHER}
     after: etcdctl --endpoints=$ENDPOINTS move-leader $SELF
@@ -167,12 +167,12 @@ cases:
   - run: AuthEnable
     before: AuthDisable
     site: auth
-    floor: sync
+    floor: commit
     repeats: 1
   - run: AuthDisable
     after: AuthEnable
     site: auth
-    floor: sync
+    floor: commit
     repeats: 1
   - run: AuthStatus
     floor: sync
@@ -186,7 +186,7 @@ cases:
     repeats: 3
   - run: *delete-user
     before: &add-user UserAdd {"name":"u$N","options":{"no_password":true}}
-    floor: sync
+    floor: commit
   - run: UserChangePassword {"name":"u$N","password":"other"}
     before: UserAdd {"name":"u$N","password":"secret"}
     after: *delete-user
@@ -195,33 +195,33 @@ cases:
   - run: UserGrantRole {"user":"u$N","role":"all"}
     before: *add-user
     after: *delete-user
-    floor: sync
+    floor: commit
   - run: UserRevokeRole {"name":"u$N","role":"all"}
     before: |
       UserAdd {"name":"u$N","options":{"no_password":true}}
       UserGrantRole {"user":"u$N","role":"all"}
     after: *delete-user
-    floor: sync
+    floor: commit
   - run: RoleGet {"role":"all"}
     floor: sync
   - run: RoleList
     floor: sync
   - run: &add-role RoleAdd {"name":"r$N"}
     after: &delete-role RoleDelete {"role":"r$N"}
-    floor: sync
+    floor: commit
   - run: *delete-role
     before: *add-role
-    floor: sync
+    floor: commit
   - run: RoleGrantPermission {"name":"r$N","perm":{"key":'a'}}
     before: *add-role
     after: *delete-role
-    floor: sync
+    floor: commit
   - run: RoleRevokePermission {"role":"r$N","key":'a'}
     before: |
       RoleAdd {"name":"r$N"}
       RoleGrantPermission {"name":"r$N","perm":{"key":'a'}}
     after: *delete-role
-    floor: sync
+    floor: commit
 
   # Locks and elections
   - run: Lock {"name":'lock$N',"lease":$LEASE}

@@ -114,23 +114,23 @@ cases:
   - run: etcdctl member add new --learner --peer-urls=$PEER
     after: &remove-member MemberRemove {"ID":$OTHER}
     formats: true
-    floor: sync
+    floor: commit
     repeats: 1
   - run: etcdctl member remove $OTHER
     before: &add-member MemberAdd {"peerURLs":["$PEER"],"isLearner":true}
     formats: true
-    floor: sync
+    floor: commit
     repeats: 1
   - run: etcdctl member update $OTHER --peer-urls=$PEER
     before: *add-member
     after: *remove-member
     formats: true
-    floor: sync
+    floor: commit
     repeats: 1
   - run: etcdctl member promote $OTHER
     site: learner
     formats: true
-    floor: sync
+    floor: commit
     spoils: true
     repeats: 1
   - run: etcdctl move-leader $OTHER
@@ -243,7 +243,7 @@ cases:
   - run: etcdctl auth enable
     before: AuthDisable
     site: auth
-    floor: sync
+    floor: commit
     repeats: 1
   - run: etcdctl auth disable
     after: AuthEnable
@@ -265,7 +265,7 @@ cases:
       etcdctl role add r$N
       etcdctl role grant-permission r$N read a
     after: &delete-role RoleDelete {"role":"r$N"}
-    floor: sync
+    floor: commit
   - run: etcdctl user add u$N:secret
     after: &delete-user UserDelete {"name":"u$N"}
     formats: true
@@ -280,19 +280,19 @@ cases:
   - run: etcdctl user delete u$N
     before: &add-user UserAdd {"name":"u$N","options":{"no_password":true}}
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl user grant-role u$N all
     before: *add-user
     after: *delete-user
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl user revoke-role u$N all
     before: |
       UserAdd {"name":"u$N","options":{"no_password":true}}
       UserGrantRole {"user":"u$N","role":"all"}
     after: *delete-user
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl user get app
     formats: true
   - run: etcdctl user list
@@ -300,23 +300,23 @@ cases:
   - run: etcdctl role add r$N
     after: *delete-role
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl role delete r$N
     before: &add-role RoleAdd {"name":"r$N"}
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl role grant-permission r$N read a
     before: *add-role
     after: *delete-role
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl role revoke-permission r$N a
     before: |
       RoleAdd {"name":"r$N"}
       RoleGrantPermission {"name":"r$N","perm":{"key":'a'}}
     after: *delete-role
     formats: true
-    floor: sync
+    floor: commit
   - run: etcdctl role get all
     formats: true
   - run: etcdctl role list

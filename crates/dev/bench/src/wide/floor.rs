@@ -24,6 +24,8 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub enum Floor {
     /// Writing one record to a preallocated file, and syncing it.
     Sync,
+    /// Three times that: for the WAL, and for the pages and the meta page of a commit.
+    Commit,
     /// Hashing one password.
     Bcrypt,
     /// Reading the database file.
@@ -44,17 +46,15 @@ impl Floor {
         let record = vec![1; RECORD_BYTES + value_bytes];
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut file = tempfile::tempfile()?;
-        if let Self::Sync = self {
+        if let Self::Sync | Self::Commit = self {
             file.write_all(&record.repeat(repeats as usize))?;
         }
         file.sync_all()?;
         let begun = Instant::now();
         for repeat in 0..repeats {
             match self {
-                Self::Sync => {
-                    file.write_all_at(&record, u64::from(repeat) * record.len() as u64)?;
-                    file.sync_data()?;
-                }
+                Self::Sync => write_and_sync(&file, &record, repeat)?,
+                Self::Commit => (0..3).try_for_each(|_| write_and_sync(&file, &record, repeat))?,
                 Self::Bcrypt => {
                     black_box(bcrypt::bcrypt(BCRYPT_COST, [0; 16], b"secret\0"));
                 }
@@ -67,6 +67,12 @@ impl Floor {
         }
         Ok(begun.elapsed() / repeats)
     }
+}
+
+/// Overwrites the record with this index durably.
+fn write_and_sync(file: &File, record: &[u8], index: u32) -> std::io::Result<()> {
+    file.write_all_at(record, u64::from(index) * record.len() as u64)?;
+    file.sync_data()
 }
 
 /// Copies the snapshot through a buffer. `std::io::copy` could share its blocks instead.

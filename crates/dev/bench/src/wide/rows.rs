@@ -99,7 +99,10 @@ pub struct Case {
 impl Case {
     /// Returns whether the case changes the site, if only its history.
     pub fn writes(&self) -> bool {
-        let syncs = matches!(self.floor, Some(Floor::Sync | Floor::Bcrypt));
+        let syncs = matches!(
+            self.floor,
+            Some(Floor::Sync | Floor::Commit | Floor::Bcrypt)
+        );
         syncs || self.spoils || !self.before.is_empty() || !self.after.is_empty()
     }
 
