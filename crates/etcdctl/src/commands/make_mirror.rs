@@ -270,7 +270,8 @@ impl Mirror {
     fn put(&self, kv: &api::RawKv) -> PutRequest {
         PutRequest {
             key: self.dest_key(kv.key_slice()),
-            value: kv.value(),
+            // The writer may keep a change for minutes, and a slice would keep its whole response.
+            value: Bytes::copy_from_slice(kv.value_slice()),
             ..Default::default()
         }
     }
