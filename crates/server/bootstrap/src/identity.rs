@@ -17,7 +17,7 @@ use super::{Boot, Placement, compat};
 use crate::StartError;
 
 /// Size of the committed entries that a member without peers keeps in memory at a restart, in bytes.
-/// It keeps as many while it runs, and reads the others back from the WAL.
+/// It reads the others back from the WAL.
 const SINGLE_MEMBER_REPLAY_BYTES: usize = 4 << 20;
 
 impl Files<'_> {

@@ -5,20 +5,19 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 use base64::engine::GeneralPurpose as Fastest;
-use base64::engine::GeneralPurposeConfig;
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 use base64::engine::Simd as Fastest;
 use base64::engine::general_purpose::PAD;
 
 /// The engine that writes padding, and requires it.
-pub static BASE64: LazyLock<Fastest> = LazyLock::new(|| base64_engine(PAD));
+pub static BASE64: LazyLock<Fastest> = LazyLock::new(fastest_engine);
 
-/// Returns this processor's fastest engine for the standard alphabet.
-pub fn base64_engine(config: GeneralPurposeConfig) -> Fastest {
+/// Returns this processor's fastest engine.
+fn fastest_engine() -> Fastest {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
-    return Fastest::standard(config);
+    return Fastest::standard(PAD);
     #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-    Fastest::new(&base64::alphabet::STANDARD, config)
+    Fastest::new(&base64::alphabet::STANDARD, PAD)
 }
 
 /// Appends `bytes` in Base64.

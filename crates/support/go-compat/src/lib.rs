@@ -20,7 +20,7 @@ mod units;
 mod unquote;
 mod url;
 
-pub use self::base64::{BASE64, base64_engine, push_base64};
+pub use self::base64::{BASE64, push_base64};
 pub use duration::{DurationError, GoDuration, MAX_DURATION, format_nanos, parse_duration};
 pub use hex::{Hex, hex_bytes, push_hex, push_hex_escapes};
 pub use json::{Escape, json_string_end, push_json_string};
