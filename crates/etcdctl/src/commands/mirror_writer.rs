@@ -112,10 +112,13 @@ impl Writer {
     }
 
     async fn write_safely(&mut self, changes: &[Request]) -> Result<(), Error> {
+        let mut is_anchor_fresh = false;
         while self.can_compare {
             let guard = self.guard().await?;
             match self.commit(&guard, changes).await? {
                 Ok(true) => return Ok(()),
+                // Another client keeps writing the anchor, and could outrun every read of it.
+                Ok(false) if is_anchor_fresh => drop(self.anchors.pop_first()),
                 // Another client or an earlier attempt wrote a key. The source's value still wins.
                 Ok(false) => self.read_anchor().await?,
                 Err(error) => {
@@ -124,6 +127,7 @@ impl Writer {
                     break;
                 }
             }
+            is_anchor_fresh = !is_anchor_fresh;
         }
         self.commit(&Guard::None, changes).await?.map(drop)
     }

@@ -1,14 +1,15 @@
-//! `make-mirror` when a write that it has given up on reaches the destination late.
+//! `make-mirror` when a write that it has given up on reaches the destination late, or another client writes there.
 
 use std::sync::{Arc, Mutex};
 
+use api::etcdserverpb::PutRequest;
 use testkit::{Etcdctl, Server, own, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::running::{Running, wait_for_line};
-use super::{enable_auth, metric};
+use super::{client_of, enable_auth, metric};
 
 /// The value whose first write is held back.
 const HELD: &str = "held-back";
@@ -123,6 +124,47 @@ async fn a_late_write_does_not_recreate_a_deleted_key() {
     rig.put("z", "changed");
     rig.to.ok(&["del", "", "--prefix"]);
     rig.put("z", "again");
+}
+
+/// Relays one connection. Once the key `a` exists, it writes that key before each request.
+async fn relay_behind_a_writer(
+    listener: TcpListener,
+    target: String,
+    writer: client::Client,
+) -> std::io::Result<()> {
+    let (mut from_client, mut to_client) = listener.accept().await?.0.into_split();
+    let (mut from_server, mut to_server) = TcpStream::connect(&target).await?.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+    let mut buffer = vec![0; 1 << 16];
+    while let length @ 1.. = from_client.read(&mut buffer).await? {
+        let touch = PutRequest {
+            ignore_value: true,
+            ..client::put("a", "")
+        };
+        // This fails while the key does not exist.
+        let _ = writer.put(touch).await;
+        to_server.write_all(&buffer[..length]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_keeps_writing_one_key_does_not_stop_the_others() {
+    let [source, destination] = [(); 2].map(|()| Server::fresh(own::etcd()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = listener.local_addr().unwrap().to_string();
+    let writer = client_of(&destination).await;
+    tokio::spawn(relay_behind_a_writer(
+        listener,
+        destination.endpoint(),
+        writer,
+    ));
+    let [from, to] = [&source, &destination].map(|it| it.etcdctl(own::etcdctl()));
+    let _mirror = Running::start(&from, &["make-mirror", "--dial-timeout=60s", &proxy]);
+    for key in ["a", "z"] {
+        from.ok(&["put", key, "value"]);
+        wait_for_line(&to, &[key], "value");
+    }
 }
 
 /// Starts a mirror of the keys `k000` to `k099`, of which `k050` has `value`, and waits for the copy.
