@@ -63,7 +63,7 @@ pub const CPU_PER_WRITE: &str = "CPU µs/write";
 /// The kubernetes section's column of the rate that was served.
 pub const WRITE_RATE: &str = "writes/s";
 
-const ONE_SMALL: (&str, &str) = ("1 member, 1,500 nodes", "1,500 nodes, one member");
+pub const ONE_SMALL: (&str, &str) = ("1 member, 1,500 nodes", "1,500 nodes, one member");
 const ONE_LARGE: (&str, &str) = ("1 member, 5,000 nodes", "5,000 nodes, one member");
 const THREE_SMALL: (&str, &str) = ("3 members, 1,500 nodes", "1,500 nodes, three members");
 /// The headline: the usual cluster, at a load that etcd sustains on two cores.

@@ -1,14 +1,14 @@
 //! The README's figures. They come only from parts with repeated runs, and each has its range.
 
 use super::parts::{
-    CAPACITY, CPU_PER_WRITE, Cell, GO_CLIENT_ROWS, KUBERNETES, Part, THREE_TLS, THROUGHPUT,
+    CAPACITY, CPU_PER_WRITE, Cell, GO_CLIENT_ROWS, KUBERNETES, ONE_SMALL, Part, THROUGHPUT,
     WRITE_RATE,
 };
 use super::regions::{MISSING, servers_behind, table};
 use super::results::Results;
 use crate::{Error, workload};
 
-/// The README's first screen says that Stele's CPU ratio at [`THREE_TLS`] is below this.
+/// The README's first screen says that Stele's CPU ratio at [`ONE_SMALL`] is below this.
 const CLAIMED_CPU_RATIO: f64 = 0.5;
 
 const CPU: Part = Part {
@@ -56,7 +56,7 @@ fn measured(part: &Part, results: &Results) -> String {
 
 /// Fails unless the results support the claim on the first screen, which is not generated.
 pub fn check_claim(kubernetes: &Results) -> Result<(), Error> {
-    let (label, row) = THREE_TLS;
+    let (label, row) = ONE_SMALL;
     let is_sustained = servers_behind(kubernetes, row).is_some_and(|it| it.is_empty());
     let ratio = kubernetes.ratio(row, CPU_PER_WRITE);
     if is_sustained && ratio.is_some_and(|it| it.median < CLAIMED_CPU_RATIO) {
@@ -122,8 +122,8 @@ mod tests {
     fn claim_needs_a_sustained_load_and_a_ratio_below_a_half() {
         let holds = |base_rate: f64, ratio: f64| {
             let mut results = Results::default();
-            results.add(THREE_TLS.1, WRITE_RATE, [&[255.0], &[base_rate]]);
-            results.add(THREE_TLS.1, CPU_PER_WRITE, [&[ratio], &[1.0]]);
+            results.add(ONE_SMALL.1, WRITE_RATE, [&[255.0], &[base_rate]]);
+            results.add(ONE_SMALL.1, CPU_PER_WRITE, [&[ratio], &[1.0]]);
             check_claim(&results).is_ok()
         };
         assert!(holds(255.0, 0.49));
