@@ -240,6 +240,12 @@ obey_the_policy_and_never_wait_for_a_quorum() {
   # An image build.
   rm -r /run/systemd/system
   expect_only_enabling
+  # Its chroot may lack /proc, and so /dev/stdin.
+  rm $release_file
+  mount -t tmpfs none /proc
+  install_again
+  umount /proc
+  [ "$(cat $release_file)" = auto ]
   mkdir /run/systemd/system
 }
 
