@@ -76,10 +76,24 @@ impl RawCall {
     /// # Panics
     /// If the connection is refused.
     pub async fn send_within(&self, endpoint: &str, timeout: Duration) -> String {
+        self.collect(endpoint, timeout, &mut Vec::new()).await
+    }
+
+    /// Like [`Self::send`], but also returns as much of the response's body as has arrived.
+    ///
+    /// # Panics
+    /// If the connection is refused.
+    pub async fn send_for_body(&self, endpoint: &str) -> (String, Vec<u8>) {
+        let mut body = Vec::new();
+        let summary = self.collect(endpoint, RESPONSE_TIMEOUT, &mut body).await;
+        (summary, body)
+    }
+
+    async fn collect(&self, endpoint: &str, timeout: Duration, received: &mut Vec<u8>) -> String {
         let io = TcpStream::connect(endpoint)
             .await
             .expect("a server listens");
-        match tokio::time::timeout(timeout, self.exchange(io, endpoint)).await {
+        match tokio::time::timeout(timeout, self.exchange(io, endpoint, received)).await {
             Err(_) => "no answer".to_owned(),
             Ok(Ok(summary)) => summary,
             Ok(Err(error)) => match error.reason() {
@@ -89,7 +103,12 @@ impl RawCall {
         }
     }
 
-    async fn exchange(&self, io: TcpStream, endpoint: &str) -> Result<String, h2::Error> {
+    async fn exchange(
+        &self,
+        io: TcpStream,
+        endpoint: &str,
+        received: &mut Vec<u8>,
+    ) -> Result<String, h2::Error> {
         let (client, connection) = h2::client::handshake(io).await?;
         let driver = tokio::spawn(connection);
         let mut client = client.ready().await?;
@@ -114,10 +133,9 @@ impl RawCall {
         let code = response.status();
         let header_status = grpc_status(response.headers());
         let mut body = response.into_body();
-        let mut bytes = 0;
         while let Some(data) = body.data().await {
             let data = data?;
-            bytes += data.len();
+            received.extend_from_slice(&data);
             // A closed stream needs no window update.
             let _ = body.flow_control().release_capacity(data.len());
         }
@@ -125,7 +143,8 @@ impl RawCall {
         driver.abort();
         let status = header_status.or(trailers.as_ref().and_then(grpc_status));
         Ok(format!(
-            "{code}, {bytes} bytes, {}",
+            "{code}, {} bytes, {}",
+            received.len(),
             status.unwrap_or_else(|| "no status".to_owned())
         ))
     }

@@ -155,6 +155,14 @@ fn replaying_member_reveals_nothing_until_it_knows_the_users() {
     wait_until_it_knows_the_users(member);
 }
 
+/// A learner rejects most calls before it authorizes them, so only a voter shows that each call is authorized.
+#[tokio::test(flavor = "multi_thread")]
+async fn voter_reveals_nothing() {
+    let setup = Setup::new(1);
+    setup.enable_auth();
+    assert_reveals_nothing(&setup.cluster.servers[0]).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn learner_reveals_nothing_before_and_after_it_catches_up() {
     let mut setup = Setup::new(2);

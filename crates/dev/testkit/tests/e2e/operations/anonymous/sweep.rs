@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use api::{Error, etcdserverpb as pb};
+use api::{Error, etcdserverpb as pb, v3electionpb, v3lockpb};
 use member_api::method::Method;
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -22,9 +22,11 @@ const SECRETS: [&str; 4] = ["payroll", "cGF5cm9s", "bookkeeper", "Ym9va2tl"];
 const OPEN: &[&str] = &[
     "/etcdserverpb.Maintenance/Status",
     "/etcdserverpb.Cluster/MemberList",
+    "/etcdserverpb.Auth/AuthStatus",
     "/grpc.health.v1.Health/",
     "/v3/maintenance/status",
     "/v3/cluster/member/list",
+    "/v3/auth/status",
     "/console/api/quorum",
     "/console/api/session",
     "/health",
@@ -45,6 +47,12 @@ const DENIALS: [Error; 3] = [
     Error::AuthFailed,
     Error::NotSupportedForLearner,
 ];
+
+/// What an election's observer gets in place of any error, as in etcd.
+const OBSERVE_ERROR: &str = "election: observe closed early";
+
+/// A valid URL for a new member, at which nothing listens.
+const PEER_URL: &str = "http://127.0.0.1:1";
 
 /// How long a call may wait. A member without a leader holds the calls that need one for much longer.
 /// On a busy machine this can hide a fault, but it cannot fail the test.
@@ -68,10 +76,11 @@ impl Outcome {
 }
 
 fn is_denial(text: &str) -> bool {
-    DENIALS.iter().any(|error| text.contains(error.text()))
+    text.contains(OBSERVE_ERROR) || DENIALS.iter().any(|error| text.contains(error.text()))
 }
 
-/// Returns a request that asks for all keys, and needs no quorum if the method allows that.
+/// Returns a request that passes validation, so that only authorization can reject it. A read asks
+/// for all keys, and needs no quorum if the method allows that.
 fn grpc_request(method: Method) -> Vec<u8> {
     let range = pb::RangeRequest {
         key: "\0".into(),
@@ -79,8 +88,29 @@ fn grpc_request(method: Method) -> Vec<u8> {
         serializable: true,
         ..Default::default()
     };
+    let key = range.key.clone();
+    let leader = Some(v3electionpb::LeaderKey {
+        key: key.clone(),
+        ..Default::default()
+    });
     match method {
-        Method::Range | Method::RangeStream => range.encode_to_vec(),
+        Method::Range | Method::RangeStream | Method::StoredRange => range.encode_to_vec(),
+        // These messages have the key in the same field.
+        Method::Put | Method::DeleteRange | Method::Unlock => {
+            v3lockpb::UnlockRequest { key }.encode_to_vec()
+        }
+        Method::Proclaim | Method::Resign => v3electionpb::ResignRequest { leader }.encode_to_vec(),
+        Method::UserGet => pb::AuthUserGetRequest {
+            name: "root".into(),
+        }
+        .encode_to_vec(),
+        Method::MemberAdd => {
+            let add = pb::MemberAddRequest {
+                peer_urls: vec![PEER_URL.into()],
+                is_learner: true,
+            };
+            add.encode_to_vec()
+        }
         Method::Txn => {
             let request = Some(pb::request_op::Request::RequestRange(range));
             let txn = pb::TxnRequest {
@@ -111,6 +141,8 @@ fn json_request() -> Value {
         "serializable": true,
         "success": [{ "request_range": { "key": "AA==", "range_end": "AA==", "serializable": true } }],
         "create_request": { "key": "AA==", "range_end": "AA==", "start_revision": 1 },
+        "leader": { "key": "AA==" },
+        "peerURLs": [PEER_URL],
         "value": "",
         "mod_revision": 0,
         "name": "root",
@@ -126,16 +158,18 @@ async fn call_grpc(endpoint: String, method: Method, sends_version: bool) -> Out
     if sends_version {
         call = call.header("client-api-version", "3.7");
     }
-    let text = call.send(&endpoint).await;
+    let (summary, body) = call.send_for_body(&endpoint).await;
+    let body = String::from_utf8_lossy(&body);
     // Status 4 is DeadlineExceeded, and 14 is Unavailable.
-    let is_refused = match text.strip_prefix("200 OK, 0 bytes, status ") {
+    let is_refused = match summary.strip_prefix("200 OK, 0 bytes, status ") {
         Some(status) => status.starts_with("4:") || status.starts_with("14:") || is_denial(status),
-        None => text == "no answer" || text.starts_with("broken off"),
+        // A watch has its denial in a message.
+        None => summary == "no answer" || summary.starts_with("broken off") || is_denial(&body),
     };
     Outcome {
         path,
         is_refused,
-        text,
+        text: format!("{summary} {body}"),
     }
 }
 
@@ -150,8 +184,7 @@ fn call_http(endpoint: &str, path: String, body: Option<&Value>) -> Outcome {
     let text = format!("{} {}", response.status, response.text());
     // Nothing has been revealed if the patience ends before the body.
     let is_held = !response.is_complete && response.body.is_empty();
-    let is_refused =
-        is_held || response.status == 503 || response.status >= 400 && is_denial(&text);
+    let is_refused = is_held || response.status == 503 || is_denial(&text);
     Outcome {
         path,
         is_refused,
