@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The steps of a release that follow from the tag and the settings (CONTRIBUTING.md).
 #
-#   packaging/release.sh check   the checkout is clean and has the tag of its version, and the settings are complete
+#   packaging/release.sh check   the checkout is clean and has the tag of its version, and a security contact is set
 #   packaging/release.sh draft   attaches dist/ to a draft release on GitHub
 #   packaging/release.sh image   pushes the image; log in with `skopeo login` or `docker login` first
 set -euo pipefail

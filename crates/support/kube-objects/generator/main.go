@@ -1,7 +1,7 @@
 // Generates src/schema.txt from the Go types of the Kubernetes API. src/schema.rs describes the format.
 //
 //	go run . > ../src/schema.txt
-//	cargo test --test decoding -- --include-ignored
+//	cargo test --workspace --test decoding -- --include-ignored
 //
 // The types are parsed, not compiled, because one Go program cannot import several releases of a module.
 package main

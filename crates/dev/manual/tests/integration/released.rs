@@ -160,6 +160,6 @@ fn released_interfaces_are_kept_and_new_ones_are_recorded() {
     let new: Vec<_> = current.difference(&recorded).collect();
     assert!(
         new.is_empty(),
-        "record these with `STELE_RECORD=1 cargo test -p manual released`: {new:#?}"
+        "record these with `STELE_RECORD=1 cargo test --workspace --test integration released::`: {new:#?}"
     );
 }
