@@ -36,6 +36,8 @@ pub struct Record {
 struct Background {
     child: Child,
     label: String,
+    /// The number of lines for which the script has waited.
+    awaited_lines: usize,
     stdout: Arc<Mutex<Vec<u8>>>,
     stderr: Arc<Mutex<Vec<u8>>>,
     readers: Vec<JoinHandle<()>>,
@@ -44,8 +46,8 @@ struct Background {
 /// Runs `script` against `server`, stops the server and returns each command's result.
 ///
 /// # Panics
-/// If the script uses an undefined name or waits in vain for some output, or the server fails to
-/// restart.
+/// If the script uses an undefined name, waits in vain for some output or interrupts a command that
+/// is still printing, or the server fails to restart.
 pub fn execute(script: &Script, side: &Side, server: Server) -> Vec<Record> {
     let endpoint = server.endpoint();
     execute_at(script, side, server, endpoint)
@@ -130,14 +132,7 @@ impl Executor {
                 }
             }
             Step::Lines { name, count } => {
-                let stdout = self.background(name, script, line).stdout.clone();
-                // Too few lines show up as a difference when the output is compared.
-                wait::until(Duration::from_secs(10), || {
-                    let text = stdout.lock();
-                    (text.split(|byte| *byte == b'\n').count() > *count).then_some(())
-                });
-                let text = stdout.lock();
-                self.last = String::from_utf8_lossy(&text).into_owned();
+                self.last = self.background(name, script, line).await_lines(*count);
             }
             Step::Stop { name, interrupt } => self.stop(line, name, *interrupt, script),
             Step::Capture {
@@ -227,6 +222,7 @@ impl Executor {
         Background {
             child,
             label: label(words, Format::Default, false),
+            awaited_lines: 0,
             stdout,
             stderr,
             readers,
@@ -257,6 +253,13 @@ impl Executor {
             stderr: take(&command.stderr),
         };
         self.last = output.out();
+        // Output that races with the interrupt would be cut short only on a busy machine.
+        assert!(
+            !interrupt || self.last.lines().count() == command.awaited_lines,
+            "{script}:{line}: the script awaited {} lines of {name}, which printed:\n{}",
+            command.awaited_lines,
+            self.last
+        );
         let label = std::mem::take(&mut command.label);
         self.record(line, label, output);
     }
@@ -294,6 +297,19 @@ impl Executor {
             text = text.replace(&format!("${name}"), value);
         }
         text
+    }
+}
+
+impl Background {
+    /// Waits until the command has printed `count` lines, and returns its output so far.
+    fn await_lines(&mut self, count: usize) -> String {
+        self.awaited_lines = count;
+        let printed = || String::from_utf8_lossy(&self.stdout.lock()).into_owned();
+        // Too few lines are reported when the command stops.
+        wait::until(wait::TIMEOUT, || {
+            (printed().matches('\n').count() >= count).then_some(())
+        });
+        printed()
     }
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// | `@start w lock l1` | starts any command in the background, with standard input open |
 /// | `@type w progress` | writes a line to the standard input of `w` |
 /// | `@lines w 4` | waits until `w` has printed at least four lines |
-/// | `@stop w` | interrupts `w` and compares its output |
+/// | `@stop w` | interrupts `w` and compares its output, all of which `@lines` must have awaited |
 /// | `@finish w` | waits for `w` to exit and compares its output |
 /// | `@capture ID "lease " " granted"` | sets `$ID` to the last output between the two strings |
 /// | `@repeat BIG x 1000000` | sets `$BIG` to `x` repeated 1,000,000 times, for standard input |
