@@ -85,6 +85,16 @@ def replace_pod(node: Guest, script: str, is_stele: bool) -> None:
     expect(node.run(f"stat --format=%a {MANIFEST}") == "600", "the manifest's mode has changed")
 
 
+def expect_same_generated_manifest(node: Guest, nodes: list[Guest]) -> None:
+    """Checks that the page's ClusterConfiguration yields the manifest that the page's script has edited."""
+    edited = node.run(f"cat {MANIFEST}")
+    configure(node, nodes, block(PAGE, "kind: ClusterConfiguration"))
+    # This phase is the part of `kubeadm upgrade` that generates the manifest.
+    run_phases(node, "etcd local")
+    generated = node.run(f"cat {MANIFEST}")
+    expect(generated == edited, f"kubeadm has generated another manifest:\n{generated}")
+
+
 def exercise(nodes: list[Guest]) -> str:
     audit = Audit(create_cluster(nodes))
     nodes[0].wait_for(with_etcdctl("etcdctl endpoint health --cluster | grep -c 'is healthy' | grep -x 3"))
@@ -95,9 +105,7 @@ def exercise(nodes: list[Guest]) -> str:
             replace_pod(node, block(PAGE, "crictl pull"), is_stele=True)
             report = node.wait_for(with_etcdctl("etcdctl check migration"))
             step(f"migrated {node.name}:\n{report}")
-        # This phase is the part of `kubeadm upgrade` that generates the manifest.
-        configure(nodes[0], nodes, block(PAGE, "kind: ClusterConfiguration"))
-        replace_pod(nodes[0], "kubeadm init phase etcd local --config=/etc/kubeadm.yaml", is_stele=True)
+        expect_same_generated_manifest(nodes[0], nodes)
         step("generated a manifest")
         for node in nodes:
             replace_pod(node, block(PAGE, "cp -p /var/backups/etcd.yaml.before-stele"), is_stele=False)
