@@ -1,5 +1,7 @@
 //! Two clusters with one ID, after two members were both forced.
 
+use std::path::PathBuf;
+
 use api::etcdserverpb as pb;
 use testkit::ports::Port;
 use testkit::{Cluster, Etcdctl, Server, Version, files, interop, need, own};
@@ -57,24 +59,33 @@ async fn two_recovered_members_report_each_other_until_one_stops() {
     assert_eq!(metric(first, GAUGE), 0);
 }
 
+/// Forces `server` with `binary`, and adds a learner that never starts.
+async fn force_and_grow(server: &mut Server, binary: PathBuf, unused: &Port) {
+    server.add_arg("--force-new-cluster");
+    server.restart_as(binary).unwrap();
+    server.remove_arg("--force-new-cluster");
+    let add = pb::MemberAddRequest {
+        peer_urls: vec![format!("https://127.0.0.1:{}", unused.number())],
+        is_learner: true,
+    };
+    eventually(async || clients(server).cluster.member_add(add.clone()).await).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_member_reports_a_forced_etcd_after_growing_and_restarting() {
     let etcd = need!(interop::etcd(Version::V37));
     let mut cluster = three(&[]);
     lose_quorum(&mut cluster).await;
+    let [first, second, _] = &mut cluster.servers[..] else {
+        unreachable!()
+    };
     let unused = Port::reserve();
-    for (server, binary) in cluster.servers.iter_mut().zip([own::etcd(), etcd]) {
-        server.add_arg("--force-new-cluster");
-        server.restart_as(binary).unwrap();
-        server.remove_arg("--force-new-cluster");
-        let add = pb::MemberAddRequest {
-            peer_urls: vec![format!("https://127.0.0.1:{}", unused.number())],
-            is_learner: true,
-        };
-        eventually(async || clients(server).cluster.member_add(add.clone()).await).await;
-    }
-    cluster.servers[0].restart().unwrap();
-    assert_reports(&cluster.servers[0], &cluster.servers[1]).await;
+    force_and_grow(first, own::etcd(), &unused).await;
+    // A forced etcd contacts its old peers until it has applied their removal, and exits if one has removed it.
+    first.stop();
+    force_and_grow(second, etcd, &unused).await;
+    first.restart().unwrap();
+    assert_reports(first, second).await;
 }
 
 /// Forces a copy of the data of `server`, and waits until that has searched in vain.
