@@ -1,5 +1,6 @@
 //! Paths of Stele's own binaries, which are built on demand.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -35,6 +36,13 @@ pub fn etcdutl() -> PathBuf {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| locate("etcdutl", "STELE_ETCDUTL"))
         .clone()
+}
+
+/// Returns the variable that names the counter files of `just coverage`.
+/// A program that starts without it writes them to its working directory.
+pub fn coverage_variable() -> Option<(&'static str, OsString)> {
+    let name = "LLVM_PROFILE_FILE";
+    Some((name, std::env::var_os(name)?))
 }
 
 /// Returns the generator of man pages and completions.

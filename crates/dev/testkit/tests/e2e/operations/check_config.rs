@@ -44,6 +44,7 @@ impl Site {
 fn etcd<'a>(dir: &Path, args: impl IntoIterator<Item = &'a str>) -> Output {
     let mut command = Command::new(own::etcd());
     command.args(args).current_dir(dir).env_clear();
+    command.envs(own::coverage_variable());
     command.env("STELE_RELEASE_FILE", "act-as-release");
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     finish(command, b"")

@@ -49,6 +49,7 @@ impl Shell {
             .args(["--noprofile", "--norc"])
             .current_dir(&work)
             .env_clear()
+            .envs(own::coverage_variable())
             .env("PATH", format!("{}:{SYSTEM_PATH}", bin.display()))
             .env("HOME", &work)
             .env("LC_ALL", "C")
