@@ -9,9 +9,9 @@ appear to have run.
 """
 
 import argparse
+import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -23,7 +23,7 @@ import page
 from measured import PARTS, ROOT, Part
 
 TARGET = ROOT / "target/coverage"
-REPORT = TARGET / "lcov.info"
+PROFILE = TARGET / "merged.profdata"
 TESTS = ["cargo", "test", "--workspace", "--locked", "--no-fail-fast"]
 # Counters slow the simulator severalfold, and its other seeds add few lines.
 SIMULATIONS = ["clusters_survive_the_first_seeds", "backups_restore_the", "every_fault_and_safeguard"]
@@ -32,25 +32,32 @@ SIMULATIONS = ["clusters_survive_the_first_seeds", "backups_restore_the", "every
 Lines = dict[str, dict[int, bool]]
 
 
-def run_tests() -> bool:
-    """Runs the instrumented tests, writes the report, and returns whether all tests passed."""
-    environment = measured.cargo_environment(TARGET) | {
+def instrumented(counters: Path) -> dict[str, str]:
+    """Returns the environment for building and running programs that keep their counters in that directory."""
+    return measured.cargo_environment(TARGET) | {
         "RUSTC_WORKSPACE_WRAPPER": str(Path(__file__).with_name("instrument.sh")),
         "CARGO_INCREMENTAL": "0",
-        "CARGO_LLVM_COV_TARGET_DIR": str(TARGET),
-    }
-    with tempfile.TemporaryDirectory() as name:
-        counters = Path(name)
         # All processes of one program share a file (%m), which they map (%c).
-        environment["LLVM_PROFILE_FILE"] = f"{counters}/%m%c.profraw"
-        subprocess.run([*TESTS, "--no-run"], env=environment, check=True)
-        share_with_all_users(counters, environment)
-        simulate = ["nice", "-n", "19", *TESTS, "--test", "simulation", "--", *SIMULATIONS]
-        with subprocess.Popen(simulate, env=environment) as simulations:
-            others = [*TESTS, "--", "--skip=fixed_seeds::", "--skip=injected_bugs::"]
-            status = subprocess.run(others, env=environment, check=False).returncode
-        collect(counters)
-    write_report(environment)
+        "LLVM_PROFILE_FILE": f"{counters}/%m%c.profraw",
+    }
+
+
+def build(environment: dict[str, str]) -> list[str]:
+    """Builds the tests and the programs that they run, and returns the paths of both."""
+    command = [*TESTS, "--no-run", "--message-format=json-render-diagnostics"]
+    messages = map(json.loads, subprocess.check_output(command, env=environment).splitlines())
+    return [message["executable"] for message in messages if message.get("executable")]
+
+
+def run_tests(environment: dict[str, str]) -> bool:
+    """Returns whether all tests passed."""
+    simulate = ["nice", "-n", "19", *TESTS, "--test", "simulation", "--", *SIMULATIONS]
+    with subprocess.Popen(simulate, env=environment) as simulations:
+        others = [*TESTS, "--", "--skip=fixed_seeds::", "--skip=injected_bugs::"]
+        status = subprocess.run(others, env=environment, check=False).returncode
+    # A program that a test starts with an empty environment writes its counters to the current directory.
+    for stray in [*ROOT.glob("default_*.profraw"), *ROOT.glob("crates/**/*.profraw")]:
+        stray.unlink()
     return status == 0 and simulations.returncode == 0
 
 
@@ -63,20 +70,14 @@ def share_with_all_users(counters: Path, environment: dict[str, str]) -> None:
     counters.chmod(0o755)
 
 
-def collect(counters: Path) -> None:
-    """Replaces the counter files of the previous run."""
-    # A program that a test starts with an empty environment writes its counters to the current directory.
-    for stale in [*TARGET.glob("*.profraw"), *ROOT.glob("default_*.profraw"), *ROOT.glob("crates/**/*.profraw")]:
-        stale.unlink()
-    for file in counters.iterdir():
-        shutil.copyfile(file, TARGET / file.name)
-
-
-def write_report(environment: dict[str, str]) -> None:
-    subprocess.run(["rustup", "component", "add", "llvm-tools"], check=True)
-    tools = subprocess.check_output(["scripts/tool.sh", "coverage"], text=True).strip()
-    command = [f"{tools}/bin/cargo-llvm-cov", "llvm-cov", "report", "--lcov", "--skip-functions"]
-    subprocess.run([*command, "--output-path", REPORT], env=environment, check=True)
+def export(counters: Path, programs: list[str]) -> str:
+    """Returns the report in LCOV's format. A function counts only if one of `programs` contains it."""
+    libraries = subprocess.check_output(["rustc", "--print=target-libdir"], text=True).strip()
+    tools = Path(libraries).with_name("bin")
+    subprocess.run([tools / "llvm-profdata", "merge", "--sparse", "-o", PROFILE, *counters.iterdir()], check=True)
+    options = ["--format=lcov", "--skip-functions", f"--instr-profile={PROFILE}"]
+    objects = [f"--object={program}" for program in programs]
+    return subprocess.check_output([tools / "llvm-cov", "export", *options, *objects], text=True)
 
 
 def first_test_line(source: str) -> int:
@@ -131,8 +132,14 @@ def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
     os.chdir(ROOT)
     commit = measured.commit()
-    has_passed = run_tests()
-    files = parse(REPORT.read_text("utf-8"), ROOT)
+    subprocess.run(["rustup", "component", "add", "llvm-tools"], check=True)
+    with tempfile.TemporaryDirectory() as name:
+        counters = Path(name)
+        environment = instrumented(counters)
+        programs = build(environment)
+        share_with_all_users(counters, environment)
+        has_passed = run_tests(environment)
+        files = parse(export(counters, programs), ROOT)
     (TARGET / "missed.txt").write_text("".join(missed(files)), "utf-8")
     print(table(files))
     if not has_passed:
