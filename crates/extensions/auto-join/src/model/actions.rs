@@ -227,9 +227,12 @@ impl World {
             Fault::ShortenLog => host.volume.ends_early = true,
             Fault::ForceWithoutRecord => {
                 self.is_excused = true;
+                let is_old = host.volume.is_old;
                 for operation in forcing(host.volume.forks.clone()) {
                     self.execute(at, &operation);
                 }
+                // Without a record, it looks like any other old copy of a sole voter, and so must not vote.
+                self.hosts[at].volume.is_old = is_old;
             }
             Fault::Force => {
                 host.has_force_flag = true;

@@ -136,7 +136,10 @@ fn has_intact_quorum(world: &World) -> bool {
         |own: &&Volume| !volumes().any(|it| it.log != own.log && it.log.starts_with(&own.log));
     volumes().filter(is_newest).any(|volume| {
         let voters = Roles::after(&volume.log).voters;
-        voters.iter().filter(is_intact).count() > voters.len() / 2
+        // A voter on the other side of a fork has a membership of its own.
+        let is_on_this_side = |id: &&Id| volume.log.starts_with(world.log(host_of(**id)));
+        let intact = voters.iter().filter(is_intact).filter(is_on_this_side);
+        intact.count() > voters.len() / 2
     })
 }
 
