@@ -435,18 +435,19 @@ fn file_beyond_four_gib_round_trips_through_go() {
     let file = dir.path().join("db");
     let db = open(&file, no_sync_options());
     let reader = db.read().unwrap();
-    let put = |key: u32, len: usize| {
+    let put = |bucket: &[u8], key: u32, len: usize| {
         let mut tx = db.write().unwrap();
-        let mut bucket = tx.create_bucket_if_missing(b"key").unwrap();
+        let mut bucket = tx.create_bucket_if_missing(bucket).unwrap();
         bucket
             .put(&key.to_be_bytes(), &vec![key as u8; len])
             .unwrap();
         tx.commit().unwrap();
     };
     // Go also accepts a value of `MAX_VALUE_LEN`, but panics when reading it back.
-    put(0, bbolt::MAX_VALUE_LEN - (64 << 10));
+    // It has the same limit for a whole leaf, so this value must have no large neighbor.
+    put(b"huge", 0, bbolt::MAX_VALUE_LEN - (64 << 10));
     for key in 1..25 {
-        put(key, 100 << 20);
+        put(b"key", key, 100 << 20);
     }
     assert!(db.size() > 4 << 30);
     assert_eq!(reader.buckets().count(), 0);
