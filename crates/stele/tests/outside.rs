@@ -49,7 +49,7 @@ edition = "2024"
 
 [dependencies]
 stele = {{ git = "{url}" }}
-client = {{ git = "{url}" }}
+client = {{ package = "stele-client", git = "{url}" }}
 tempfile = "3"
 tokio = {{ version = "1", features = ["macros", "net", "rt-multi-thread", "time"] }}
 
