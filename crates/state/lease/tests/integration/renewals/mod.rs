@@ -78,7 +78,8 @@ impl Model for Rules {
 /// Returns the property that is violated, if any.
 fn check(rules: Rules) -> Option<&'static str> {
     let checker = rules.checker().finish_when(HasDiscoveries::AnyFailures);
-    let checker = checker.spawn_bfs().join();
+    // The queue of a breadth-first search needs many gigabytes in the long mode.
+    let checker = checker.spawn_dfs().join();
     println!("{} states", checker.unique_state_count());
     let (property, path) = checker.discoveries().into_iter().next()?;
     println!("{property}: {:?}", path.into_actions());

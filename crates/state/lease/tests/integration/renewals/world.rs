@@ -19,6 +19,9 @@ const ID: i64 = 1;
 const TTL: u64 = 3;
 const MAX_SECONDS: u64 = 3;
 const SECOND: Duration = Duration::from_secs(1);
+/// The first leader's clock at its election, in seconds.
+const START: u64 = 10;
+const CHECKPOINT_SECONDS: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Entry {
@@ -71,7 +74,16 @@ struct Leases(Lessor);
 impl Leases {
     fn view(&self) -> impl Hash + Eq {
         let left = self.0.time_to_live(ID, Duration::ZERO).ok();
-        (left.map(|it| it.ttl), self.0.expired_in_term(ID))
+        let expired_in = self.0.expired_in_term(ID);
+        (left.map(|it| it.ttl), expired_in, self.next_checkpoint())
+    }
+
+    /// Returns the first of the model's seconds in which a checkpoint would be due.
+    fn next_checkpoint(&self) -> Option<u64> {
+        (START + CHECKPOINT_SECONDS..=START + MAX_SECONDS).find(|second| {
+            let now = Duration::from_secs(*second);
+            !self.0.clone().due_checkpoints(now, 1).is_empty()
+        })
     }
 }
 
@@ -105,8 +117,9 @@ struct Leader {
 impl Leader {
     /// Returns a new leader that has applied the `committed` entries of `log`.
     fn elected(term: u64, clock: Duration, log: &[Entry], committed: usize, rules: Rules) -> Self {
+        let interval = Duration::from_secs(CHECKPOINT_SECONDS);
         let config = Config {
-            checkpoint_interval: rules.checkpoints.then_some(2 * SECOND),
+            checkpoint_interval: rules.checkpoints.then_some(interval),
             ..Config::new(1)
         };
         let mut leader = Self {
@@ -222,7 +235,7 @@ impl World {
     /// Returns a cluster in which a follower has acknowledged the grant, before the leader has applied it.
     /// The rules can leave the grant to the successor instead.
     pub fn new(rules: Rules) -> Self {
-        let mut leader = Leader::elected(1, 10 * SECOND, &[], 0, rules);
+        let mut leader = Leader::elected(1, Duration::from_secs(START), &[], 0, rules);
         if !rules.successor_grants {
             leader.append(Entry::Grant, rules);
         }
